@@ -2,6 +2,7 @@
 
 import atexit
 import gc
+import itertools
 import os
 import random
 import sys
@@ -29,8 +30,8 @@ class Points(torch.utils.data.Dataset):
 
 
 def hide(value):
-    """Nexus does not look into a closure."""
-    return lambda: value
+    """Nexus does not look into an iterator."""
+    return itertools.repeat(value).__next__
 
 
 def make_scheduler():

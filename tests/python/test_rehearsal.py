@@ -67,7 +67,7 @@ def one_gpu(tmp_path):
 def test_a_right_script_passes_on_one_gpu_and_leaves_nothing(one_gpu, tmp_path):
     (folder := tmp_path / "project").mkdir()
     checks, result = rehearse(one_gpu, folder, "--gpus", "1", "--setup", f"echo >>{tmp_path}/set-ups", "--", "gpu")
-    assert not list_others(checks)
+    assert not list_others(checks) and not result["warnings"]
     assert "the same bits" in checks["kill: same result"]["text"] and "260 samples" in checks["resume: batches"]["text"]
     jobs = [job["id"] for job in json.loads(one_gpu.nexus("job", "list", "--json"))["jobs"]]
     assert len(jobs) == 6 and all(show(one_gpu, job)["purged_ms"] for job in jobs)
@@ -80,7 +80,15 @@ def test_a_right_script_passes_on_one_gpu_and_leaves_nothing(one_gpu, tmp_path):
     "words", [("--ranks", "1:8"), ("--", "ddp"), ("--", "workers"), ("--faults", "drain")], ids=" ".join
 )
 def test_other_right_scripts_pass(cluster, tmp_path, words):
-    assert not list_others(rehearse(cluster, tmp_path, *words)[0])
+    checks, result = rehearse(cluster, tmp_path, *words)
+    assert not list_others(checks) and not result["warnings"]
+
+
+@pytest.mark.nightly
+def test_a_guess_fails_nothing(cluster, tmp_path):
+    checks, result = rehearse(cluster, tmp_path, "--faults", "none", "--", "annealing")
+    assert result["passed"] and list(list_others(checks)) == ["two ranks: schedules"]
+    assert "weight may be a schedule" in checks["two ranks: schedules"]["text"]
 
 
 def test_a_stop_spares_the_workers_of_a_loader(cluster, tmp_path):
@@ -104,7 +112,6 @@ def test_noise_is_no_failure(cluster, tmp_path):
         ("early-scheduler", "none", "two ranks: learning rate", "at step", "after the call of diloco"),
         ("forgets", "none", "two ranks: loss", "The baseline has", ""),
         ("queue", "none", "two ranks: buffers", "the buffer queue", 'buffers="local"'),
-        ("annealing", "none", "two ranks: schedules", "weight follows the steps of one rank", "len(loader)"),
         ("early-save", "none", "two ranks: saved files", "model.pt, after", "after the loop"),
         ("generator", "kill", "kill: same result", "the same batch has the loss", "state="),
         ("generator noise", "kill", "kill: same result", "the same batch has the loss", "state="),

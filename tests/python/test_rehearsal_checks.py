@@ -11,9 +11,9 @@ from dataclasses import replace
 import pytest
 
 from nexus._rehearsal import checks, records, safetensors
-from nexus._rehearsal.checks import same_result, weights
+from nexus._rehearsal.checks import course, evaluations, same_result, weights
 from nexus._rehearsal.checks.comparison import Comparison
-from nexus._rehearsal.records import Process, SavedFile, Step, TensorSample, Variable
+from nexus._rehearsal.records import Evaluation, Process, SavedFile, Step, TensorSample, Variable
 from nexus._rehearsal.trial import Trial
 
 SAMPLES, SIZE, EPOCHS = 256, 8, 4
@@ -60,7 +60,7 @@ def find_failed(baseline, calm, trial=None):
     return {
         name
         for name in ("steps", "batches", "learning rate", "loss")
-        if checks.WITH_BASELINE[name](comparison).result == "failed"
+        if checks.compare(name, comparison).result == "failed"
     }
 
 
@@ -95,10 +95,10 @@ def test_torn_repeats_are_found():
 
 
 @both_kinds
-def test_a_missing_batch_is_found_unless_a_warning_names_it(elastic):
+def test_a_missing_batch_is_found_unless_the_log_names_it(elastic):
     job = train(shuffle(1)[:-1], is_elastic=elastic)
     assert find_failed(BASELINE, job) == {"batches"}
-    job.processes[0].warnings.append("the model lacks up to 1 batches of its share")
+    job.logs["rank 0"] = "the model lacks up to 1 batches of its share"
     assert not find_failed(BASELINE, job)
 
 
@@ -253,12 +253,62 @@ def with_process(trial, at=0, **fields):
 
 
 @pytest.mark.parametrize(
-    "early, last, result", [([0, 1, 3], 64, "failed"), ([0, 1, 3], 120, "passed"), ([0, 2, 5], 64, "passed")]
+    "early, last, result", [([0, 1, 3], 64, "not judged"), ([0, 1, 3], 120, "passed"), ([0, 2, 5], 64, "passed")]
 )
-def test_a_schedule_of_own_steps_must_reach_its_end(early, last, result):
+def test_a_schedule_of_own_steps_is_only_a_guess(early, last, result):
     baseline = with_process(BASELINE, variables=[Variable("beta", [0, 1, 3, 7], 128)])
     job = with_process(CALM, 1, variables=[Variable("beta", early, last)])
     assert checks.schedules.check_schedules(Comparison(baseline, job, job)).result == result
+
+
+def with_tests(trial, steps, weights=lambda rank, step: [step], loaded=None):
+    """Each process tests after these of its steps. At its end it loads the weights of the step ``loaded``."""
+
+    def convert(one):
+        tests = [Evaluation(step, ["test"], weights(one.rank, step)) for step in steps if step <= len(one.steps)]
+        return replace(one, evaluations=tests, loaded=[] if loaded is None else [loaded])
+
+    return replace(trial, processes=list(map(convert, trial.processes)))
+
+
+@both_kinds
+def test_early_stopping_may_end_in_another_epoch(elastic):
+    job = train(shuffle(1, epochs=3), is_elastic=elastic)
+    assert "steps" in find_failed(BASELINE, job)
+    assert not find_failed(with_tests(BASELINE, range(32, 129, 32)), with_tests(job, range(16, 49, 16)))
+
+
+def test_a_resume_without_a_step_fails():
+    stopped = replace(train(shuffle(1)[:90]), fault="stop", jobs=["first", "resumed"])
+    finding = course.check_fault(CALM, stopped)
+    assert finding.result == "failed" and "succeeds without a step, after 720 samples" in finding.text
+
+
+@pytest.mark.parametrize("loaded, result", [(16, "passed"), (7, "failed")])
+def test_the_final_weights_must_be_tested_ones(loaded, result):
+    calm = with_tests(CALM, (16, 32), loaded=16)
+    killed = with_tests(restart(CALM, 38, 32), (16, 32), loaded=loaded)
+    assert evaluations.check_final_weights(Comparison(BASELINE, calm, killed)).result == result
+
+
+@pytest.mark.parametrize("has_own_models", [False, True])
+def test_a_test_of_own_models_gets_advice(has_own_models):
+    job = with_tests(CALM, (10, 20), lambda rank, step: [step + rank * has_own_models])
+    for rank in (0, 1):
+        job = with_process(job, rank, variables=[Variable("best", [], 0.5 + rank, changes=[11, 21])])
+    assert ["run.merge()" in warning for warning in evaluations.warn_of_own_models(job)] == [True] * has_own_models
+
+
+def test_the_main_loader_may_give_the_second_input():
+    def with_first_input(trial, names):
+        def convert(step):
+            return replace(step, batches=[names], further=[step.batches])
+
+        return replace(trial, processes=[replace(one, steps=list(map(convert, one.steps))) for one in trial.processes])
+
+    names = list("abcdefgh")
+    other = with_first_input(CALM, list("ijklmnop"))
+    assert not find_failed(with_first_input(BASELINE, names), other)
 
 
 @pytest.mark.parametrize("of_again, result", [("a", "failed"), ("c", "passed")])

@@ -31,6 +31,17 @@ class Step:
     loss: float | None = None
     weights: list[float] = field(default_factory=list)  # a few sums of sampled weights, after the step
     optimizer: int = 0  # counted in the order of their first steps
+    before: list[float] = field(default_factory=list)  # the same sums before the step
+    further: list[list[Batch]] = field(default_factory=list)  # for each batch, the further inputs of its module
+
+
+@dataclass(frozen=True)
+class Evaluation:
+    """The first call of a module without gradients after a step."""
+
+    step: int  # of the process
+    batch: Batch
+    weights: list[float]  # a few sums of all trained tensors
 
 
 @dataclass(frozen=True)
@@ -60,6 +71,7 @@ class Variable:
     name: str
     early: list[float]  # at the steps 1, 2, 4, 8 and so on
     last: float
+    changes: list[int] = field(default_factory=list)  # the first steps at which it had a new value
 
 
 @dataclass
@@ -70,6 +82,8 @@ class Process:
     attempt: int = 0
     number: int = 0  # among the processes of its rank
     steps: list[Step] = field(default_factory=list)
+    evaluations: list[Evaluation] = field(default_factory=list)
+    loaded: list[float] = field(default_factory=list)  # as in an evaluation: weights loaded after the last step
     tensors: list[TensorSample] = field(default_factory=list)
     files: list[SavedFile] = field(default_factory=list)
     variables: list[Variable] = field(default_factory=list)
@@ -94,8 +108,12 @@ def _read_optional(value: Any) -> float | None:
     return None if value is None else float(value)
 
 
+def _read_batches(values: Any) -> list[Batch]:
+    return [[str(name) for name in batch] for batch in values]
+
+
 def _add_step(process: Process, value: Any) -> None:
-    batches = [[str(name) for name in batch] for batch in value["batches"]]
+    batches = _read_batches(value["batches"])
     if batches:
         process.steps.append(
             Step(
@@ -105,8 +123,15 @@ def _add_step(process: Process, value: Any) -> None:
                 _read_optional(value["loss"]),
                 _read_floats(value["weights"]),
                 int(value["optimizer"]),
+                _read_floats(value.get("before", ())),
+                [_read_batches(inputs) for inputs in value.get("further", ())],
             )
         )
+
+
+def _add_evaluation(process: Process, value: Any) -> None:
+    (batch,) = _read_batches([value["batch"]])
+    process.evaluations.append(Evaluation(int(value["step"]), batch, _read_floats(value["weights"])))
 
 
 def _add_tensor(process: Process, value: Any) -> None:
@@ -119,12 +144,15 @@ def _add_file(process: Process, value: Any) -> None:
 
 
 def _add_variable(process: Process, value: Any) -> None:
-    process.variables.append(Variable(str(value["name"]), _read_floats(value["early"]), float(value["last"])))
+    name, early = str(value["name"]), _read_floats(value["early"])
+    process.variables.append(Variable(name, early, float(value["last"]), list(map(int, value.get("changes", ())))))
 
 
 _READERS: dict[str, Callable[[Process, Any], None]] = {
     "number": lambda process, value: setattr(process, "number", int(value)),
     "step": _add_step,
+    "evaluation": _add_evaluation,
+    "loaded": lambda process, value: setattr(process, "loaded", _read_floats(value)),
     "tensor": _add_tensor,
     "file": _add_file,
     "variable": _add_variable,

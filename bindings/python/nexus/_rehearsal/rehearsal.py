@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from nexus._rehearsal import checks, specs
-from nexus._rehearsal.checks import course, same_result, weights
+from nexus._rehearsal.checks import course, evaluations, same_result, weights
 from nexus._rehearsal.checks.advice import fit_advice
 from nexus._rehearsal.checks.comparison import Comparison
 from nexus._rehearsal.checks.finding import FAILED, PASSED, Finding, not_judged
@@ -17,9 +17,10 @@ from nexus._rehearsal.runner import Runner
 from nexus._rehearsal.trial import Trial
 
 _NAMES = {"kill": "kill", "stop": "resume", "drain": "drain"}  # of the trial with each fault
-#: As shares of a rank's steps. A kill follows the first epoch of two. A stopped rank trains on to an exchange.
-_FAULT_AT = {"kill": 0.6, "stop": 0.4, "drain": 0.4}
-_ELASTIC_FAULT_AT = 0.4  # its ranks differ in their steps
+#: As shares of a rank's steps. A kill follows the first epoch of two, and a stop more epochs than a usual patience.
+_FAULT_AT = {"kill": 0.6, "stop": 0.8, "drain": 0.4}
+_ELASTIC_FAULT_AT = {"kill": 0.4, "stop": 0.7, "drain": 0.4}  # its ranks differ in their steps
+_CYCLES_AFTER_FAULT = 3  # a stopped rank trains on to an exchange
 _EXCHANGES_MIN = 16  # in the steps of the baseline
 _SHARED_GPUS = (
     "The cluster has no room for two ranks, so they have shared their GPUs. If the memory of these is too "
@@ -43,7 +44,7 @@ class Rehearsal:
         if trial.error and self._shares_gpus and not trial.fault:
             finding = replace(finding, advice=_SHARED_GPUS)
         self._add(trial, "job", finding)
-        self._report.add_warnings(trial)
+        self._report.add_warnings(trial, trial.warnings)
         return finding.result == PASSED
 
     def _compare(self, comparison: Comparison, names: Sequence[str] = tuple(checks.WITH_BASELINE)) -> None:
@@ -52,7 +53,7 @@ class Rehearsal:
             if name in self._failed_when_calm:
                 finding = not_judged("it has failed without a fault")
             else:
-                finding = checks.WITH_BASELINE[name](comparison)
+                finding = checks.compare(name, comparison)
             if finding.result == FAILED and trial is comparison.calm:
                 self._failed_when_calm.add(name)
             self._add(trial, name, finding)
@@ -88,18 +89,19 @@ class Rehearsal:
             self._compare(comparison, [name for name in checks.WITH_BASELINE if name != "model"])
 
     def _try_fault(self, baseline: Trial, calm: Trial, calm_plan: Plan, fault: str, victim: int) -> None:
-        share = _ELASTIC_FAULT_AT if calm.is_elastic else _FAULT_AT[fault]
+        share = (_ELASTIC_FAULT_AT if calm.is_elastic else _FAULT_AT)[fault]
+        latest_step = max(calm.rank_steps - _CYCLES_AFTER_FAULT * calm_plan.every, 0.4 * calm.rank_steps)
         is_repeatable = calm_plan.is_repeatable and fault == "kill"
         wanted = replace(
             calm_plan,
             is_repeatable=is_repeatable,
             fault=fault,
             victim=victim,
-            fault_step=max(int(share * calm.rank_steps), 2),
+            fault_step=max(int(min(share * calm.rank_steps, latest_step)), 2),
         )
         workers = calm.workers if is_repeatable else ()  # another machine may compute other bits
         trial = self._runner.run(_NAMES[fault], specs.make_pair(self._spec, _NAMES[fault], wanted, workers))
-        if not self._add_course(trial, course.check_fault(trial)):
+        if not self._add_course(trial, course.check_fault(calm, trial)):
             if is_repeatable and (cause := same_result.explain_failed_restart(calm, trial)):
                 self._add(trial, "same result", cause)
             return
@@ -109,6 +111,8 @@ class Rehearsal:
         else:
             self._add(trial, "weights", weights.check_continuity(comparison))
             self._compare(comparison)
+        if calm.leaders[0].loaded:
+            self._add(trial, "final weights", evaluations.check_final_weights(comparison))
 
     def run(self, faults: Sequence[str], victim: int) -> None:
         baseline = self._runner.run("baseline", specs.make_baseline(self._spec))
@@ -126,6 +130,7 @@ class Rehearsal:
             self._skip([_NAMES[fault] for fault in faults], "the job fails without a fault")
             return
         self._runner.rank_steps = calm.rank_steps
+        self._report.add_warnings(calm, evaluations.warn_of_own_models(calm))
         self._compare(Comparison(baseline, calm, calm))
         for name, check in checks.ONLY_WHEN_CALM.items():
             self._add(calm, name, check(Comparison(baseline, calm, calm)))

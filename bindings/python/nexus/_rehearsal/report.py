@@ -9,6 +9,7 @@ import sys
 import textwrap
 import time
 from collections import Counter
+from collections.abc import Iterable
 from typing import Any
 
 from nexus._printable import escape
@@ -64,8 +65,8 @@ class Report:
         if finding.advice:
             self._print(f"{_INDENT}What helps: {finding.advice}.")
 
-    def add_warnings(self, trial: Trial) -> None:
-        for warning in trial.warnings:
+    def add_warnings(self, trial: Trial, warnings: Iterable[str]) -> None:
+        for warning in warnings:
             kind = re.sub(r"\d+", "", warning)  # each rank and attempt may say it with its own numbers
             if kind not in self._warnings:
                 self._warnings[kind] = warning

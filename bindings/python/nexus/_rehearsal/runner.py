@@ -23,6 +23,8 @@ _OF_LAUNCHERS = re.compile("ChildFailedError|CalledProcessError|SignalException"
 _RESUMED_ATTEMPT = 100
 #: After a baseline of so many seconds, the user is told how long the rest may take.
 _LONG_S = 120
+#: A trial is stopped after so many times the expected steps. Early stopping may come much later than in the baseline.
+_STEPS_FACTOR_MAX = 10
 
 _Detail = dict[str, Any]  # as ``nexus job show --json`` prints it
 
@@ -78,10 +80,10 @@ class Runner:
                 if follower.is_ready and not has_caused_fault:
                     has_caused_fault = True
                     self._cause_fault(trial, detail)
-                if follower.steps > 5 * self.rank_steps > 0 and not trial.error:
+                if follower.steps > _STEPS_FACTOR_MAX * self.rank_steps > 0 and not trial.error:
                     trial.error = (
                         f"a rank has made {follower.steps} steps instead of about {self.rank_steps}, and was "
-                        "stopped: the condition that ends its loop is never met"
+                        "stopped. Perhaps the condition that ends its loop is never met"
                     )
                     self._cluster.call("job", "stop", job)
                 if not follower.steps:

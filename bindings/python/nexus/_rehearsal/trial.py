@@ -86,8 +86,8 @@ class Trial:
 
     @property
     def skipped_samples(self) -> int:
-        """The samples that a moved rank has left out, as its warning says."""
-        batches = re.findall(r"lacks up to (\d+) batches", "\n".join(self.warnings))
+        """The samples that a moved or resumed rank has left out, as its log says."""
+        batches = re.findall(r"lacks up to (\d+) batches", "\n".join(self.logs.values()))
         return sum(map(int, batches)) * self.step_samples
 
     def has_fact(self, fact: str) -> bool:

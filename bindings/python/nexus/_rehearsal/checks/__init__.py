@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from nexus._rehearsal.checks import batches, course, loss, rates, schedules, weights
 from nexus._rehearsal.checks.comparison import Comparison
-from nexus._rehearsal.checks.finding import Finding
+from nexus._rehearsal.checks.finding import FAILED, Finding, not_judged
 
 #: What is compared with the baseline, by the name in the report.
 WITH_BASELINE: dict[str, Callable[[Comparison], Finding]] = {
@@ -22,3 +22,14 @@ ONLY_WHEN_CALM: dict[str, Callable[[Comparison], Finding]] = {
     "schedules": schedules.check_schedules,
     "buffers": weights.check_buffers,
 }
+#: These fail for a sound script if it has stopped at another place.
+_NEED_SAME_LENGTH = ("steps", "learning rate", "loss")
+
+
+def compare(name: str, comparison: Comparison) -> Finding:
+    """Runs a check of ``WITH_BASELINE``."""
+    finding = WITH_BASELINE[name](comparison)
+    if finding.result == FAILED and name in _NEED_SAME_LENGTH and comparison.may_have_stopped_elsewhere:
+        advice = f"If it has no early stopping: {finding.advice}" if finding.advice else ""
+        return not_judged(f"{finding.text}. The script may have stopped early at another place", advice)
+    return finding

@@ -5,11 +5,12 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from statistics import median_low, mode
 
 from nexus._rehearsal.checks.comparison import Comparison
 from nexus._rehearsal.checks.course import ELASTIC_REPEATS_MAX
-from nexus._rehearsal.checks.finding import Finding, failed, not_judged, passed
+from nexus._rehearsal.checks.finding import FAILED, PASSED, Finding, failed, not_judged, passed
 from nexus._rehearsal.plan import RANKS
 from nexus._rehearsal.records import Batch, Step
 from nexus._rehearsal.trial import Trial, list_batches
@@ -170,7 +171,8 @@ def _find_torn_batches(comparison: Comparison) -> Finding | None:
         for batch in list_batches(trial.steps)
         if count_most(batch) not in repeats or any(not groups.get(name, set()) <= set(batch) for name in batch)
     }
-    last_batches = math.ceil(_count_epochs(baseline) * comparison.amount) + bool(trial.interrupted_steps)
+    epochs = max(_count_epochs(baseline) * comparison.amount, _count_epochs(trial) * comparison.may_stop_early)
+    last_batches = math.ceil(epochs) + bool(trial.interrupted_steps)
     if len(torn) <= last_batches:
         return None
     return failed(
@@ -193,13 +195,24 @@ def _find_other_samples(comparison: Comparison) -> Finding | None:
 
 
 def _find_wrong_counts(comparison: Comparison) -> Finding | None:
+    """The job has the epochs of the baseline. With early stopping it may have any number, and end within the last."""
+    epochs = _count_epochs(comparison.baseline)
+    ranks_share_epochs = comparison.trial.is_elastic and comparison.amount == RANKS
+    wanted = epochs if ranks_share_epochs else epochs * comparison.amount
+    failure = _compare_counts(comparison, math.floor(wanted), math.ceil(wanted))
+    if failure and comparison.may_have_stopped_elsewhere:
+        most = max(_count_names(comparison.trial.steps).values())
+        if not all(_compare_counts(comparison, whole, whole + 1) for whole in range(1, most + 1)):
+            return None
+    return failure
+
+
+def _compare_counts(comparison: Comparison, least: int, most: int) -> Finding | None:
     """Each epoch has each sample once, apart from padding, from ``drop_last``, and from what a fault permits."""
-    trial, amount = comparison.trial, comparison.amount
+    trial = comparison.trial
     wanted, trained = _count_names(comparison.baseline.steps), _count_names(trial.steps)
     epochs = _count_epochs(comparison.baseline)
-    least, most = math.floor(epochs * amount), math.ceil(epochs * amount)
-    if trial.is_elastic and amount == RANKS:  # its ranks should share the epochs
-        least = most = epochs
+    amount = max(comparison.amount, most / epochs) if comparison.may_have_stopped_elsewhere else comparison.amount
     advice = _DIVIDE if trial is comparison.calm else _KEEP_POSITION
 
     dropped = amount * sum(max(epochs - count, 0) for count in wanted.values())
@@ -241,7 +254,7 @@ def _has_equal_counts(comparison: Comparison) -> bool:
     return comparison.amount == 1 and missing <= 0.01 * wanted.total()
 
 
-def check_batches(comparison: Comparison) -> Finding:
+def _check_input(comparison: Comparison) -> Finding:
     if not any(list_batches(comparison.baseline.steps)):
         return not_judged("no module gets its batch as a tensor")
     searches = [_find_other_sizes, _find_undivided_data]
@@ -256,3 +269,35 @@ def check_batches(comparison: Comparison) -> Finding:
             "the samples cannot be counted. That needs a whole epoch, and one unchanged sample in each row of the input"
         )
     return next(filter(None, (search(comparison) for search in searches)), otherwise)
+
+
+def _select_input(comparison: Comparison, index: int) -> Comparison:
+    """Returns the trials as if each batch were that one among its further inputs."""
+
+    def select(step: Step) -> Step:
+        return replace(step, batches=[inputs[index] if index < len(inputs) else [] for inputs in step.further])
+
+    def convert(trial: Trial) -> Trial:
+        return replace(trial, processes=[replace(one, steps=list(map(select, one.steps))) for one in trial.processes])
+
+    calm = convert(comparison.calm)
+    trial = calm if comparison.trial is comparison.calm else convert(comparison.trial)
+    return Comparison(convert(comparison.baseline), calm, trial)
+
+
+def check_batches(comparison: Comparison) -> Finding:
+    """If the model gets several inputs for one backward pass, any of them may be from the loader that Nexus divides."""
+    finding = _check_input(comparison)
+    if finding.result != FAILED:
+        return finding
+    count = min((len(inputs) for step in comparison.baseline.steps for inputs in step.further), default=0)
+    further = [_check_input(_select_input(comparison, index)) for index in range(count)]
+    for number, other in enumerate(further, 2):
+        if other.result == PASSED:
+            return passed(f"{other.text}, in input {number} of the model")
+    if all(other.result == FAILED for other in further):
+        return finding
+    return not_judged(
+        f"{finding.text}. But the model gets further inputs, whose samples cannot be counted",
+        f"If the first input is from the main loader: {finding.advice}",
+    )

@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from nexus._rehearsal.plan import RANKS
 from nexus._rehearsal.trial import Trial, count_samples
 
+_SAME_LENGTH_TOLERANCE = 0.02
+
 
 @dataclass(frozen=True)
 class Comparison:
@@ -29,6 +31,20 @@ class Comparison:
         if found < 0.9 and self.calm.width > 1:
             return 1 / self.calm.width
         return RANKS if self.counts_own_steps else 1
+
+    @property
+    def may_stop_early(self) -> bool:
+        """Whether the script tests between its steps, so that the results may choose where it ends."""
+        first = self.baseline.leaders[0]
+        return any(evaluation.step < len(first.steps) for evaluation in first.evaluations)
+
+    @property
+    def may_have_stopped_elsewhere(self) -> bool:
+        """Whether such a script has trained another amount than the baseline, and not with as many tests."""
+        share = count_samples(self.trial.steps) / (self.amount * count_samples(self.baseline.steps))
+        tests, wanted = (len(one.leaders[0].evaluations) for one in (self.trial, self.baseline))
+        has_other_tests = bool(self.trial.fault) or tests != wanted
+        return self.may_stop_early and has_other_tests and abs(share - 1) > _SAME_LENGTH_TOLERANCE
 
     @property
     def counts_own_steps(self) -> bool:

@@ -14,6 +14,11 @@ STEPS_MIN = 20  # of the baseline
 ELASTIC_REPEATS_MAX = 0.5
 #: The last turn of each epoch is filled up, or left out.
 _PADDING_MAX, _DROPPED_MAX = 0.35, 0.15
+#: A job that was stopped after this share of its samples may have nothing left to train.
+_STOPPED_SHARE_MAX = 0.9
+_IGNORE_REPLAYED_EPOCHS = (
+    "What ends the loop must not count the epochs that a restarted script runs through. Loop over run.epochs(count)"
+)
 
 
 def check_baseline(baseline: Trial) -> Finding:
@@ -51,10 +56,16 @@ def check_calm(calm: Trial) -> Finding:
     return passed(f"the job has succeeded in {calm.seconds:.0f} s")
 
 
-def check_fault(trial: Trial) -> Finding:
+def check_fault(calm: Trial, trial: Trial) -> Finding:
     if trial.error:
         return failed(trial.error)
     attempts = trial.list_attempts(trial.victim)
+    done, wanted = count_samples(trial.steps), count_samples(calm.steps)
+    if len(trial.jobs) > 1 and not trial.interrupted_steps and done < _STOPPED_SHARE_MAX * wanted:
+        return failed(
+            f"the resumed job succeeds without a step, after {done} samples. Without the fault, it trains {wanted}",
+            _IGNORE_REPLAYED_EPOCHS,
+        )
     if len(attempts) < 2:
         return not_judged(
             f"rank {trial.victim} has not trained both before and after the fault: make the training longer"
@@ -91,16 +102,10 @@ def check_steps(comparison: Comparison) -> Finding:
     reference = f"the baseline {baseline.rank_steps}" if is_calm else f"{comparison.calm.rank_steps} without the fault"
     text = f"{_describe_steps(trial)}, and {reference}"
     if samples < least - trial.skipped_samples:
-        advice = (
-            "Let either Nexus or the script divide the data, and turn off early stopping for a rehearsal"
-            if is_calm
-            else "What ends the loop must not count the epochs that a restarted script runs through"
-        )
+        advice = "Let either Nexus or the script divide the data" if is_calm else _IGNORE_REPLAYED_EPOCHS
         return failed(f"{text}: {math.ceil(least - samples)} samples or more are missing", advice)
     if samples > most + trial.repeatable_samples:
-        advice = (
-            "Give Nexus the loader that the loop uses, and turn off early stopping" if is_calm else CONTINUE_THE_LOOP
-        )
+        advice = "Give Nexus the loader that the loop uses" if is_calm else CONTINUE_THE_LOOP
         return failed(f"{text}: {math.ceil(samples - most)} samples or more are too many", advice)
     if is_calm and comparison.amount == RANKS:
         text += ". Each rank counts its own steps, so the job trains more samples, and does not end sooner"

@@ -28,8 +28,10 @@ def passed(text: str) -> Finding:
 
 
 def failed(text: str, advice: str = "") -> Finding:
+    """``text`` states a difference that the trials have shown."""
     return Finding(FAILED, text, advice)
 
 
-def not_judged(text: str) -> Finding:
-    return Finding(NOT_JUDGED, text)
+def not_judged(text: str, advice: str = "") -> Finding:
+    """With advice, this is a guess: the script may well be sound."""
+    return Finding(NOT_JUDGED, text, advice)

@@ -41,7 +41,8 @@ _EFFECTS = (
     _Effect(
         lambda one, other: float(one.batches != other.batches),
         lambda *_: "the model gets another batch",
-        "The place in the data, or a random generator for the data, is not restored. Give Nexus the loader; or "
+        "Nexus restores the place of the loader that it has got, but not that of a second loader. Draw further batches "
+        "with a random generator instead. If it has got no loader, give it that; or "
         + NAME_THE_STATE.replace('"average": average', '"generator": generator'),
     ),
     _Effect(
@@ -80,9 +81,10 @@ def _find_first_step(process: Process, calm: Process, latest: int) -> int:
     by_length = min(max(len(calm.steps) - len(process.steps), 0), latest)
     first = process.steps[0]
 
-    def count_matches(index: int) -> tuple[int, int]:
+    def count_matches(index: int) -> tuple[bool, int, int]:
+        """Equal weights before the step are proof. A batch may be equal by chance."""
         matches = sum(not effect.measure(first, calm.steps[index]) for effect in _EFFECTS)
-        return matches, -abs(index - by_length)
+        return bool(first.before) and first.before == calm.steps[index].before, matches, -abs(index - by_length)
 
     return max(range(min(latest + 1, len(calm.steps))), key=count_matches)
 
@@ -102,9 +104,6 @@ def _find_wrong_loop(calm: Trial, killed: Trial) -> str:
     before, after, *_ = killed.list_attempts(killed.victim)
     whole = calm.list_attempts(killed.victim)[0]
     first = _find_first_step(after, whole, len(before.steps))
-    covered = max(_compare_numbers(whole.steps[0].weights, step.weights) for step in before.steps if not step.optimizer)
-    if not first and _compare_numbers(whole.steps[0].weights, after.steps[0].weights) > covered / 3:
-        return "its loop then begins at the first step again, with the trained model"
     end = first + len(after.steps)
     is_cut_short = "ended" not in after.facts
     if end > len(whole.steps) or (end < len(whole.steps) and not is_cut_short):
@@ -147,7 +146,7 @@ def _describe_place(killed: Trial, pair: _Pair) -> str:
 def check_same_result(calm: Trial, killed: Trial, again: Trial) -> Finding:
     """again: a second calm job, or ``calm`` itself if ``is_identical``."""
     if killed.skipped_samples:
-        return not_judged("the rank has taken the state of the other one, as its warning says")
+        return not_judged("the rank has taken the state of the other one, as its log says")
     noise = _measure_noise(calm, again, killed)
     batch_noise, *_, weight_noise = noise
     if batch_noise:
@@ -180,6 +179,15 @@ def check_same_result(calm: Trial, killed: Trial, again: Trial) -> Finding:
 
 def explain_failed_restart(calm: Trial, killed: Trial) -> Finding | None:
     """The error of a job often shows only a late effect. Returns the cause, if the steps show one."""
-    if len(killed.list_attempts(killed.victim)) < 2 or not (wrong_loop := _find_wrong_loop(calm, killed)):
+    if len(killed.list_attempts(killed.victim)) < 2:
         return None
-    return failed(f"{_describe_kill(killed)}, and {wrong_loop}", CONTINUE_THE_LOOP)
+    if wrong_loop := _find_wrong_loop(calm, killed):
+        return failed(f"{_describe_kill(killed)}, and {wrong_loop}", CONTINUE_THE_LOOP)
+    first, again = calm.list_attempts(killed.victim)[0].steps[0], killed.list_attempts(killed.victim)[1].steps[0]
+    if (again.batches, again.rate) != (first.batches, first.rate) or again.weights == first.weights:
+        return None
+    return not_judged(
+        f"{_describe_kill(killed)}, and then has the batch and the rate of step 1 with other weights. Perhaps its loop "
+        "begins at the first step again",
+        CONTINUE_THE_LOOP,
+    )

@@ -1,11 +1,14 @@
-"""Checks that the script's other schedules reach their end, such as the weight of a loss or a temperature."""
+"""Looks for other schedules that do not reach their end, such as the weight of a loss or a temperature.
+
+A random number with a seed looks the same, so this check never fails.
+"""
 
 from __future__ import annotations
 
 import re
 
 from nexus._rehearsal.checks.comparison import Comparison
-from nexus._rehearsal.checks.finding import Finding, failed, passed
+from nexus._rehearsal.checks.finding import Finding, not_judged, passed
 from nexus._rehearsal.records import Variable
 
 #: As a share of the distance that the baseline's schedule covers.
@@ -25,9 +28,9 @@ def check_schedules(comparison: Comparison) -> Finding:
     for process, found in variables:
         if found.name in wanted and not _OF_RATE.search(found.name) and _ends_early(found, wanted[found.name]):
             source = "run.progress" if comparison.trial.is_elastic else "len(loader) after the call of diloco"
-            return failed(
-                f"{found.name} follows the steps of one rank. At the last one, step {len(process.steps)}, it is "
-                f"{found.last:.3g}, and the baseline ends with {wanted[found.name].last:.3g}",
-                f"Compute it from {source}. If it is a warm-up, shorten that for a rehearsal",
+            return not_judged(
+                f"{found.name} may be a schedule that follows the steps of one rank. At step {len(process.steps)}, its "
+                f"last one, it is {found.last:.3g}, and the baseline ends with {wanted[found.name].last:.3g}",
+                f"If it is a schedule, compute it from {source}",
             )
     return passed("no schedule in a variable of the script ends too early")

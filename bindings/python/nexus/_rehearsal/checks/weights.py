@@ -127,8 +127,9 @@ def check_buffers(comparison: Comparison) -> Finding:
     if not replaced:
         return passed("averaging the buffers changes them little")
     return failed(
-        f"the buffer {replaced[0]} has unrelated values on the ranks, as a queue has, and each exchange averages them",
-        'Let each rank keep its own: pass buffers="local" to diloco. In an elastic job, use a plain attribute',
+        f"the buffer {replaced[0]} jumps between two steps again and again, but not in the baseline",
+        "Each exchange averages the buffers. If the ranks have unrelated values there, as in a queue, pass "
+        'buffers="local" to diloco. In an elastic job, use a plain attribute',
     )
 
 

@@ -54,16 +54,25 @@ class _Nesting:
             self._depth -= 1
 
 
-def _watch_modules(recorder: Recorder) -> None:
+def _watch_modules(recorder: Recorder, gives_batches: bool) -> None:
     """A global forward hook would not get the keyword arguments."""
     is_compiling = getattr(getattr(torch, "compiler", None), "is_compiling", lambda: False)
     call = torch.nn.Module.__call__
 
     def observe_call(module: torch.nn.Module, /, *arguments: Any, **options: Any) -> Any:
-        if not is_compiling() and torch.is_grad_enabled():
-            recorder.note_call(module, (arguments, options))
+        if not is_compiling():
+            if not torch.is_grad_enabled():
+                recorder.note_call_without_gradients(module, (arguments, options))
+            elif gives_batches:
+                recorder.note_call(module, (arguments, options))
         return call(module, *arguments, **options)
 
+    def observe_load(load: _Function, /, *arguments: Any, **options: Any) -> Any:
+        result = load(*arguments, **options)
+        recorder.note_load()
+        return result
+
+    _wrap(torch.nn.Module, "load_state_dict", observe_load)
     setattr(torch.nn.Module, "__call__", observe_call)  # noqa: B010 - mypy refuses an assignment
 
 
@@ -98,8 +107,15 @@ def _watch_backward(recorder: Recorder) -> None:
         recorder.note_unscaled_loss(outputs)
         return scale(scaler, outputs)
 
+    def observe_step(step: _Function, scaler: Any, optimizer: Any, *arguments: Any, **options: Any) -> Any:
+        result = step(scaler, optimizer, *arguments, **options)
+        recorder.note_scaler_step(optimizer)
+        return result
+
+    scaler_class = getattr(torch.amp, "GradScaler", torch.cuda.amp.grad_scaler.GradScaler)
     _wrap(torch.autograd, "backward", observe_backward)
-    _wrap(getattr(torch.amp, "GradScaler", torch.cuda.amp.grad_scaler.GradScaler), "scale", observe_scale)
+    _wrap(scaler_class, "scale", observe_scale)
+    _wrap(scaler_class, "step", observe_step)
 
 
 def _watch_optimizers(recorder: Recorder) -> None:
@@ -163,10 +179,10 @@ def _watch_runs(recorder: Recorder, plan: Plan, on_import: OnImport) -> None:
 
 def install(plan: Plan, on_import: OnImport) -> None:
     recorder = Recorder(plan)
-    if watched := os.environ.get(WATCH_VARIABLE):
+    watched = os.environ.get(WATCH_VARIABLE)
+    if watched:
         _watch_method(recorder, watched)
-    else:
-        _watch_modules(recorder)
+    _watch_modules(recorder, gives_batches=not watched)
     _watch_backward(recorder)
     _watch_optimizers(recorder)
     on_import("torch.utils.data._utils.fetch", _watch_loaders)

@@ -23,6 +23,8 @@ from nexus._rehearsal.observer.variables import Variables
 from nexus._rehearsal.observer.weights import Weights
 from nexus._rehearsal.plan import Plan
 
+_FURTHER_INPUTS_MAX = 3
+
 
 def _read_number(value: Any) -> float | None:
     try:
@@ -48,10 +50,15 @@ class Recorder:
         self._variables = Variables()
         self._model: weakref.ref[torch.nn.Module] | None = None  # that has got the last batch
         self._batch: records.Batch | None = None  # since the last backward pass
+        self._inputs: list[records.Batch] = []  # that the same module has got after that batch
         self._is_test_batch = False  # its module was in the mode for tests
         self._unscaled_loss: float | None = None
         self._batches: list[records.Batch] = []  # since the last step
+        self._further: list[list[records.Batch]] = []
         self._losses: list[float] = []
+        self._weights_before: list[float] = []
+        self._has_evaluated = True  # since the last step
+        self._loaded: list[float] = []  # since the last step
         self._optimizers: list[int] = []
         self._steps = 0
         self._pid = 0  # that has made the steps; its forks have not
@@ -68,9 +75,21 @@ class Recorder:
             self._buffers.note_forward(module)
             self._model = weakref.ref(module)
             self._is_test_batch = not module.training
+        elif self._model and self._model() is module and len(self._inputs) < _FURTHER_INPUTS_MAX:
+            self._inputs += [samples.name_batch(arguments)] if samples.is_data(arguments) else []
+
+    def note_call_without_gradients(self, module: torch.nn.Module, arguments: Any) -> None:
+        if not self._has_evaluated and next(module.parameters(), None) is not None:
+            self._has_evaluated = True
+            first_sample = samples.name_batch(arguments)[:1]
+            self.write("evaluation", records.Evaluation(self._steps, first_sample, self._weights.sum_all()))
+
+    def note_load(self) -> None:
+        self._loaded = self._weights.sum_all()
 
     def note_batch(self, arguments: Any) -> None:
         self._batch = samples.name_batch(arguments) or None
+        self._inputs = []
         self._is_test_batch = False
 
     def note_unscaled_loss(self, loss: Any) -> None:
@@ -81,21 +100,29 @@ class Recorder:
         if loss is not None:
             self._losses.append(loss)
         self._batches.append(self._batch or [])
+        self._further.append(self._inputs)
         self._batch = self._unscaled_loss = None
+        self._inputs = []
         if (model := self._model() if self._model else None) is None:
             return
         self._buffers.note_backward(model)
         if not self.has_optimizer:
             parameters: list[torch.Tensor] = list(model.parameters())
-            self._weights.note_before_step(parameters)
+            self._weights_before = self._weights.note_before_step(parameters)
             self._end_step(parameters, rate=None, optimizer=0)
 
     def note_before_step(self, optimizer: Any) -> None:
-        self._weights.note_before_step(_list_parameters(optimizer))
+        self._weights_before = self._weights.note_before_step(_list_parameters(optimizer))
+
+    def note_scaler_step(self, optimizer: Any) -> None:
+        """A step counts even if a ``GradScaler`` has skipped it."""
+        if self._batches:
+            self.note_before_step(optimizer)
+            self.note_after_step(optimizer)
 
     def note_after_step(self, optimizer: Any) -> None:
         if not self._batches and self._batch:  # the program has computed its gradients in another way
-            self._batches, self._batch = [self._batch], None
+            self._batches, self._further, self._batch = [self._batch], [self._inputs], None
         if id(optimizer) not in self._optimizers:
             self._optimizers.append(id(optimizer))
         rate = _read_number(optimizer.param_groups[0].get("lr"))
@@ -107,6 +134,7 @@ class Recorder:
 
     def _end_step(self, parameters: list[torch.Tensor], rate: float | None, optimizer: int) -> None:
         batches, self._batches = self._batches, []
+        further, self._further = self._further, []
         losses, self._losses = self._losses, []
         if self._is_void() or all(parameter.grad is None for parameter in parameters):
             return
@@ -116,10 +144,12 @@ class Recorder:
         if not self._steps:
             self._pid = os.getpid()
             self.write("number", int(os.environ.get("LOCAL_RANK") or 0))
-        self.write(
-            "step", records.Step(time.time(), batches, rate, sum(losses) if losses else None, weights, optimizer)
-        )
+        loss = sum(losses) if losses else None
+        step = records.Step(time.time(), batches, rate, loss, weights, optimizer, self._weights_before, further)
+        self.write("step", step)
         self._steps += 1
+        self._has_evaluated = False
+        self._loaded = []
         self._variables.note_step(self._steps)
         self._fault.note_step(self._steps, lambda: self.write("fact", "ready"))
 
@@ -132,6 +162,7 @@ class Recorder:
     def note_end(self) -> None:
         if self._pid != os.getpid():
             return
+        self.write("loaded", self._loaded)
         for tensor in self._weights.describe():
             self.write("tensor", tensor)
         for variable in self._variables.describe():

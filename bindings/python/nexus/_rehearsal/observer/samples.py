@@ -57,6 +57,12 @@ def name_batch(arguments: Any) -> Batch:
         return []
 
 
+def is_data(arguments: Any) -> bool:
+    """Returns whether no argument of a module is the output of a trained one."""
+    positional, named = arguments
+    return not any(isinstance(one, torch.Tensor) and one.requires_grad for one in (*positional, *named.values()))
+
+
 def _seed(key: object) -> None:
     number = zlib.crc32(repr(key).encode())
     torch.default_generator.manual_seed(number)

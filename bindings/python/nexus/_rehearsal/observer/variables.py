@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from nexus._rehearsal.records import Variable
 
 _VARIABLES_MAX = 200
+_CHANGES_MAX = 200
 
 
 def _read_floats() -> dict[str, float]:
@@ -29,13 +30,18 @@ class Variables:
     def __init__(self) -> None:
         self._early: dict[str, list[float]] = {}
         self._last: dict[str, float] = {}
+        self._changes: dict[str, list[int]] = {}
 
     def note_step(self, number: int) -> None:
-        self._last = _read_floats()
+        former, self._last = self._last, _read_floats()
+        for name, value in self._last.items() if number > 1 else ():
+            changes = self._changes.setdefault(name, [])
+            if former.get(name) != value and len(changes) < _CHANGES_MAX:
+                changes.append(number)
         if number.bit_count() == 1:
             for name, value in self._last.items():
                 self._early.setdefault(name, []).append(value)
 
     def describe(self) -> Iterator[Variable]:
         for name in list(self._last)[:_VARIABLES_MAX]:
-            yield Variable(name, self._early.get(name, []), self._last[name])
+            yield Variable(name, self._early.get(name, []), self._last[name], self._changes.get(name, []))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import weakref
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -37,6 +37,12 @@ def sample(tensor: torch.Tensor | None) -> list[float]:
         return []
 
 
+def _sum_up(samples: Iterable[list[float]]) -> list[float]:
+    """The sums differ if one of the samples does, and not with their order."""
+    places = [(index % _SUMS, value) for one in samples for index, value in enumerate(one) if math.isfinite(value)]
+    return [math.fsum(value for place, value in places if place == wanted) for wanted in range(_SUMS)]
+
+
 @dataclass
 class _Followed:
     reference: weakref.ref[torch.Tensor]
@@ -57,7 +63,8 @@ class Weights:
         followed = self._followed.get(id(parameter))
         return followed if followed and followed.reference() is parameter else None
 
-    def note_before_step(self, parameters: Iterable[torch.Tensor]) -> None:
+    def note_before_step(self, parameters: Sequence[torch.Tensor]) -> list[float]:
+        """Returns a few sums of the samples."""
         for parameter in parameters:
             if len(self._followed) >= _TENSORS_MAX or self._find(parameter) or not parameter.is_floating_point():
                 continue
@@ -65,17 +72,20 @@ class Weights:
                 self._followed[id(parameter)] = _Followed(
                     weakref.ref(parameter), parameter.numel(), _find_stride(parameter), first, first
                 )
+        return _sum_up(sample(parameter) for parameter in parameters if self._find(parameter))
+
+    def sum_all(self) -> list[float]:
+        return _sum_up(sample(one.reference()) for one in self._followed.values())
 
     def note_after_step(self, parameters: Iterable[torch.Tensor]) -> list[float]:
-        """Returns a few sums of the samples. They differ if one of the samples does."""
-        values = []
+        """Returns a few sums of the samples."""
+        samples = []
         for parameter in parameters:
             if followed := self._find(parameter):
                 followed.last = sample(parameter)
                 followed.is_trained |= parameter.grad is not None
-                values += followed.last
-        finite = [value for value in values if math.isfinite(value)]
-        return [math.fsum(finite[start::_SUMS]) for start in range(_SUMS)]
+                samples.append(followed.last)
+        return _sum_up(samples)
 
     def describe(self) -> Iterator[TensorSample]:
         for one in self._followed.values():

@@ -331,7 +331,8 @@ class Timeline:
             self._upload_base(timeline, checkpoint.momentum)
             self._publish(timeline, checkpoint.late)
         # The progress comes from the coordinator: the number in the file's name also counts unmerged batches.
-        log.warning(
+        is_expected = RESUMED and not self._group.attempt
+        (log.info if is_expected else log.warning)(
             "the training continues from the checkpoint after batch %d, which is %d s old; the group trains "
             "all later batches again",
             self._coordinator.status().progress,

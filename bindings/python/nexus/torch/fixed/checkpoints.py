@@ -138,10 +138,10 @@ def adopt_final(
     return replay_range
 
 
-def warn_of_skipped_batches(rank: int, batches: int) -> None:
-    """Warns if a rank that continues with another rank's state skips batches of its own data."""
+def log_skipped_batches(rank: int, batches: int, is_expected: bool = False) -> None:
+    """Says if a rank that continues with another rank's state skips batches of its own data."""
     if batches > 0:
-        log.warning(
+        (log.info if is_expected else log.warning)(
             "rank %d continues at the position of another rank, so the model lacks up to %d batches of its share "
             "of the data",
             rank,
@@ -362,6 +362,6 @@ def adopt_checkpoint_if_newer(
             snapshot.steps,
         )
     if rank != 0:
-        warn_of_skipped_batches(rank, snapshot.since)
+        log_skipped_batches(rank, snapshot.since, is_expected=bool(RESUMED) and not group.attempt)
     new_replay_range = adopt_state(journal, cycle, contents.state, contents.result, reseed_for_rank=rank or None)
     return new_replay_range, (contents.momentum if RESUMED else None)

@@ -225,7 +225,7 @@ class Joining:
             path.unlink(missing_ok=True)
         self._journal.write_mark("generation", Mark(self._base.generation))
         log.info("rank %d has got the state of rank %d", self._rank, headers.leader)
-        checkpoints.warn_of_skipped_batches(self._rank, skipped_if_cut_off if was_cut_off else skipped_if_counted)
+        checkpoints.log_skipped_batches(self._rank, skipped_if_cut_off if was_cut_off else skipped_if_counted)
         return True
 
     # ---- all ranks are lost ------------------------------------------------------------------------------
