@@ -28,3 +28,14 @@ def test_a_closing_exchange_has_the_finest_codec_that_all_links_carry(elements, 
     note = SyncHeader(RankStatus.TRAINING, batches=10, step_seconds=0.1, link_rate=1e6, release=RELEASE_0_5)
     headers = SyncHeaders({rank: note._replace(fine_codec=count) for rank, count in enumerate(affordable)})
     assert pace.find_codec(headers) == codec
+
+
+@pytest.mark.parametrize("periods, is_limited", [((16, 16), False), ((16, 0), True)])
+def test_the_longest_cycle_counts_steps_of_the_optimizer(periods, is_limited):
+    """An exchange costs 1,120 batches. A rank of release 0.5.0 tells no period, and limits the batches."""
+    pace = SyncInterval(Overrides(), lambda: Measurements(2, 1_500_000_000, 8))
+    note = SyncHeader(RankStatus.TRAINING, batches=16, step_seconds=0.3, link_rate=2.5e6, release=RELEASE_0_5, cores=16)
+    headers = SyncHeaders({rank: note._replace(period=period) for rank, period in enumerate(periods)})
+    timing = pace.find_timing(headers)
+    pace.choose(headers, (16, 0.9), timing)
+    assert (pace.every, timing.overlap) == (500, 499) if is_limited else pace.every > timing.overlap > 1120

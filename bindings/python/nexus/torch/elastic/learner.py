@@ -23,7 +23,7 @@ from nexus.elastic import Status
 from nexus.errors import Error, Unavailable
 from nexus.group import Group
 from nexus.torch.core.exchange import LinkWatch, Measurements, Overrides, copies
-from nexus.torch.core.model import UNDONE_MESSAGE, ModelTensors, StepDetector, UndoDetector
+from nexus.torch.core.model import UNDONE_MESSAGE, ModelTensors, StepDetector, UndoDetector, wait_for_gpus
 from nexus.torch.core.model.frozen import FrozenChanges, find_unfrozen
 from nexus.torch.core.rank import activity, is_job_ending, log, replica
 from nexus.torch.core.rank.ending import has_failed
@@ -113,7 +113,7 @@ class ElasticLearner:
         self.participant = Participant(
             group.rank, connection, self.model, self._proposer, self._counter, owner.on_timeline_entered
         )
-        self._rounds = Rounds(group.rank, connection, self.participant, self._proposer)
+        self._rounds = Rounds(group.rank, connection, self.participant, self._proposer, self._finish_step)
 
     def _get_typical_measurements(self) -> Measurements | None:
         return self._proposer.measurements if self.connection.merger.is_typical else None
@@ -181,6 +181,9 @@ class ElasticLearner:
             self.connection.merger.count_step()
             self.serve_rounds()
         self._counter.start_clock()
+
+    def _finish_step(self) -> None:
+        self._counter.extend_last_batch(lambda: wait_for_gpus(self.model.tensors.learned.values()))
 
     def report_trained(self) -> None:
         """Tells the coordinator which of its assigned batches this rank has trained since its last report."""

@@ -212,6 +212,8 @@ class SyncInterval:
             cores=min(header.cores for header in training_headers),
             link_rate=min((header.link_rate for header in training_headers if header.link_rate), default=0),
             rate_share=1 if headers.uses_policy_of_0_4 else max(header.rate_share for header in training_headers),
+            period=leader_header.period or 1,
+            limits_batches=not all(header.period for header in training_headers),
         )
 
     def _ask_policy(self, measurements: Measurements, headers: SyncHeaders | None) -> Choice:
@@ -246,7 +248,8 @@ class SyncInterval:
     def choose(self, headers: SyncHeaders, inner: InnerOptimizer, timing: Timing) -> str | None:
         """Chooses the next cycle after the exchange with these headers and this timing. Returns a log line, if any."""
         batches_per_step, inner_momentum = inner
-        measurements = replace(self._measure_group(headers), period=batches_per_step, inner_momentum=inner_momentum)
+        period = headers.leader_header.period or batches_per_step
+        measurements = replace(self._measure_group(headers), period=period, inner_momentum=inner_momentum)
         choice = self._ask_policy(measurements, headers)
         # An eager rank may have ended the exchange early. It must not begin the next exchange before the last rank
         # can, or the ranks would make different numbers of exchanges.

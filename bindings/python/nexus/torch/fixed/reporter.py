@@ -34,7 +34,7 @@ class Reporter:
         interval: SyncInterval,
         may_refine: bool,
     ):
-        """``may_refine``: all ranks know the field ``fine_codec``."""
+        """``may_refine``: all ranks know the fields ``fine_codec`` and ``period``."""
         self._may_refine = may_refine
         self._closed_at = time.monotonic()
         self._group = group
@@ -154,5 +154,6 @@ class Reporter:
             rate_share=cycle.rate_share,
             fragments=measurements.fragments,
             fine_codec=self._count_fine_codecs(cycle, measurements),
+            period=cycle.inner.batches_per_step if self._may_refine else 0,
             release=RELEASE_0_5,
         )

@@ -11,7 +11,7 @@ from nexus.errors import Corrupt, Deadline
 from nexus.group import BASE_BLOCK, Group
 from nexus.torch.core.data.duplicates import are_duplicates
 from nexus.torch.core.exchange import BufferLayout, CommonValues, Overrides, count_elements
-from nexus.torch.core.model import ModelTensors
+from nexus.torch.core.model import ModelTensors, wait_for_gpus
 from nexus.torch.core.rank import RELEASE_0_4, Refusal, log, negotiate
 from nexus.torch.core.rank.hello import FINE_CODEC
 from nexus.torch.core.state import State
@@ -133,6 +133,8 @@ class StreamingExchange(Exchange):
 
     def begin(self, cycle: Cycle, check: DigestCheck) -> None:
         assert not self._running
+        if not self._interval.choice.overlap:  # The exchange would wait for the last step, and hide its time.
+            wait_for_gpus(self._tensors.learned.values())
         all_steps_seconds, cycle_seconds = self._clock.lap()
         step_seconds = all_steps_seconds / cycle.batches
         reporter = self._reporter

@@ -7,6 +7,7 @@ copies into the script's stream. The copies need no GPU memory beyond one piece,
 from __future__ import annotations
 
 import ctypes
+import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
@@ -23,6 +24,9 @@ from nexus.torch.core.state import BackgroundThread
 _PIECE = 1 << 17  # So many elements fit into the cache of a CPU.
 _GPU_PIECE = 1 << 22  # So many elements are worth the launch of a kernel.
 _CUDA_HOST_REGISTER_PORTABLE = 1
+#: WSL2, which has this device, can pin only 0.5 to 1 GiB for all programs. The script's loader needs most of that.
+_WSL_DEVICE = "/dev/dxg"
+_WSL_PINNED_BYTES_MAX = 128 << 20
 #: The pinned arrays, by address. The CUDA driver knows them, so they must never be freed.
 _pinned: dict[int, torch.Tensor] = {}
 
@@ -119,6 +123,10 @@ def _pin(array: torch.Tensor, device: torch.device) -> None:
     whole = array if array._base is None else array._base
     if whole.data_ptr() in _pinned:
         return
+    if os.path.exists(_WSL_DEVICE):
+        total_bytes = FLOAT32_BYTES * sum(tensor.numel() for tensor in (whole, *_pinned.values()))
+        if total_bytes > _WSL_PINNED_BYTES_MAX:
+            return
     _pinned[whole.data_ptr()] = whole
     with torch.cuda.device(device):
         if whole.is_pinned():

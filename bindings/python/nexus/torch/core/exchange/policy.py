@@ -49,7 +49,7 @@ FINE_CODEC_SHARE = 0.01
 #: The codecs that a closing exchange may take instead, the coarsest first. They send what earlier exchanges have lost.
 FINE_CODECS = ("int4", "int8")
 #: Later exchanges do not repair what ranks lose by drifting apart early. So a cycle has one step for each GROWTH steps
-#: so far, up to STEADY_STEPS. Only the cost of its exchange makes a cycle longer, up to STEPS_MAX.
+#: so far, up to STEADY_STEPS. Only the cost of its exchange makes a cycle longer, up to STEPS_MAX of the optimizer.
 GROWTH = 50
 STEADY_STEPS = 20
 STEPS_MAX = 500
@@ -118,6 +118,7 @@ class Measurements:
         cores: The CPU cores of a machine.
         rate_share: The learning rate at the last exchange, as a share of the highest learning rate.
         period: The batches in one step of the inner optimizer.
+        limits_batches: ``STEPS_MAX`` counts batches, as it does for a rank of release 0.5.0.
     """
 
     ranks: int
@@ -134,6 +135,11 @@ class Measurements:
     rate_share: float = 1
     period: int = 1
     inner_momentum: float = 0.9
+    limits_batches: bool = False
+
+    @property
+    def longest_cycle(self) -> int:
+        return STEPS_MAX if self.limits_batches else STEPS_MAX * max(self.period, 1)
 
     @property
     def float32_seconds(self) -> float:
@@ -394,7 +400,7 @@ def choose(overrides: Overrides, measurements: Measurements) -> Choice:
     """Chooses the next cycle. If the script sets ``every`` and a codec, the choice depends on no measured time."""
     cost = estimate_cost(overrides, measurements)
     every, overlap = _choose_cycle(overrides, measurements, cost)
-    every = overrides.every or min(every, STEPS_MAX)
+    every = overrides.every or min(every, measurements.longest_cycle)
     # The last exchange is skipped only if it is slow, and if the learning rate is so low that little is lost.
     last_steps = math.ceil(cost / 2)
     has_decayed = measurements.rate_share <= DECAYED and measurements.steps + last_steps <= measurements.total

@@ -24,6 +24,7 @@ from nexus.torch.core.model.weights import (
     sample_weights,
     sketch_weights,
     sketches_are_close,
+    wait_for_gpus,
 )
 
 __all__ = [
@@ -50,4 +51,5 @@ __all__ = [
     "split_into_pieces",
     "sum_bytes",
     "tensors_of",
+    "wait_for_gpus",
 ]

@@ -89,6 +89,11 @@ def record_events(devices: Iterable[torch.device]) -> Callable[[], None]:
     return wait
 
 
+def wait_for_gpus(tensors: Iterable[torch.Tensor]) -> None:
+    """Waits until the GPUs of these tensors have done their work so far. The host may be a whole step ahead of them."""
+    record_events(tensor.device for tensor in tensors)()
+
+
 def sample_weights(tensors: Iterable[torch.Tensor]) -> torch.Tensor:
     """Returns a table on the CPU with a few evenly spaced values of each tensor in a row. This waits for the GPUs."""
     return WeightSample(tensors).read()
