@@ -261,6 +261,14 @@ def test_a_schedule_of_own_steps_is_only_a_guess(early, last, result):
     assert checks.schedules.check_schedules(Comparison(baseline, job, job)).result == result
 
 
+@pytest.mark.parametrize("name, result", [("", "failed"), ("next_x", "not judged")])
+def test_a_batch_that_is_drawn_ahead_is_named(name, result):
+    calm = with_process(CALM, prefetched=name)
+    killed = restart(calm, 38, 32, change=lambda step: replace(step, batches=[["other"]]))
+    finding = same_result.check_same_result(calm, killed, calm)
+    assert finding.result == result and name in finding.text
+
+
 def with_tests(trial, steps, weights=lambda rank, step: [step], loaded=None):
     """Each process tests after these of its steps. At its end it loads the weights of the step ``loaded``."""
 

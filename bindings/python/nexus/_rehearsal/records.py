@@ -84,6 +84,7 @@ class Process:
     steps: list[Step] = field(default_factory=list)
     evaluations: list[Evaluation] = field(default_factory=list)
     loaded: list[float] = field(default_factory=list)  # as in an evaluation: weights loaded after the last step
+    prefetched: str = ""  # a variable that has the batch of a step at the step before
     tensors: list[TensorSample] = field(default_factory=list)
     files: list[SavedFile] = field(default_factory=list)
     variables: list[Variable] = field(default_factory=list)
@@ -153,6 +154,7 @@ _READERS: dict[str, Callable[[Process, Any], None]] = {
     "step": _add_step,
     "evaluation": _add_evaluation,
     "loaded": lambda process, value: setattr(process, "loaded", _read_floats(value)),
+    "prefetched": lambda process, value: setattr(process, "prefetched", str(value)),
     "tensor": _add_tensor,
     "file": _add_file,
     "variable": _add_variable,

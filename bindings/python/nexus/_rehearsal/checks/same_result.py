@@ -157,8 +157,13 @@ def check_same_result(calm: Trial, killed: Trial, again: Trial) -> Finding:
     for pair in sorted(_pair_steps(calm, killed), key=lambda pair: (pair.number, pair.rank != killed.victim)):
         for effect, usual in zip(_EFFECTS, noise):
             if effect.measure(pair.step, pair.wanted) > _NOISE_FACTOR * usual:
-                difference = effect.describe(pair.step, pair.wanted)
-                return failed(f"{restart}. At {_describe_place(killed, pair)}, {difference}", effect.advice)
+                text = f"{restart}. At {_describe_place(killed, pair)}, {effect.describe(pair.step, pair.wanted)}"
+                if effect is _EFFECTS[0] and (name := calm.leaders[0].prefetched):
+                    return not_judged(
+                        f"{text}. The script fills {name} a step ahead. Another random batch does no harm",
+                        f"For this check, fill {name} at the top of the loop",
+                    )
+                return failed(text, effect.advice)
     if changed := sorted(set(_list_changed_files(calm, killed)) - set(_list_changed_files(calm, again))):
         return failed(
             f"{restart}. All steps are the same, but {changed[0]} has other tensors, or is missing",

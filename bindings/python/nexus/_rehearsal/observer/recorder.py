@@ -60,6 +60,7 @@ class Recorder:
         self._has_evaluated = True  # since the last step
         self._loaded: list[float] = []  # since the last step
         self._optimizers: list[int] = []
+        self._prefetched = ""  # the variable that had the last batch one step earlier
         self._steps = 0
         self._pid = 0  # that has made the steps; its forks have not
 
@@ -72,11 +73,18 @@ class Recorder:
         is_wanted = self._batch is None or (self._is_test_batch and module.training)
         if is_wanted and next(module.parameters(), None) is not None:
             self.note_batch(arguments)
+            self._note_prefetched(arguments)
             self._buffers.note_forward(module)
             self._model = weakref.ref(module)
             self._is_test_batch = not module.training
         elif self._model and self._model() is module and len(self._inputs) < _FURTHER_INPUTS_MAX:
             self._inputs += [samples.name_batch(arguments)] if samples.is_data(arguments) else []
+
+    def _note_prefetched(self, arguments: Any) -> None:
+        """Finds the variable that had this batch at the last step already, as in nanoGPT."""
+        positional, named = arguments
+        names = map(self._variables.find_at_last_step, (*positional, *named.values()))
+        self._prefetched = next(filter(None, names), "")
 
     def note_call_without_gradients(self, module: torch.nn.Module, arguments: Any) -> None:
         if not self._has_evaluated and next(module.parameters(), None) is not None:
@@ -163,6 +171,7 @@ class Recorder:
         if self._pid != os.getpid():
             return
         self.write("loaded", self._loaded)
+        self.write("prefetched", self._prefetched)
         for tensor in self._weights.describe():
             self.write("tensor", tensor)
         for variable in self._variables.describe():
