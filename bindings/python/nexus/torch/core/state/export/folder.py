@@ -114,6 +114,13 @@ def _list_processor_files(base: PretrainedBase | None, model: Any) -> list[Path]
     return [path for path in base.folder.iterdir() if _PROCESSOR_FILE_NAME.search(path.name)]
 
 
+def _may_have_processor(base: PretrainedBase | None) -> bool:
+    """A local folder shows whether the base has one. The cache of the Hub has only the files that were asked for."""
+    if not base or not Path(base.name).is_dir():
+        return True
+    return any(_PROCESSOR_FILE_NAME.search(path.name) for path in Path(base.name).iterdir())
+
+
 def _name_adapter_tensors(module: Any, adapter: str, names: Collection[str]) -> dict[str, str]:
     """Returns the tensors that belong into the file of a PEFT adapter: it maps their ``names`` to those in the file.
 
@@ -198,7 +205,7 @@ class PretrainedFolder:
             _save_processors(processors, model, folder)
             inherited_files = [] if processors else _list_processor_files(base, model)
             self._files = self._read_small_files([*folder.iterdir(), *filter(Path.is_file, inherited_files)])
-        if not processors and not inherited_files:
+        if not processors and not inherited_files and _may_have_processor(base):
             self._notes.append("it has no tokenizer or processor, because Nexus has found none in the script")
         if type(model).__module__.startswith("transformers_modules."):
             self._notes.append("the model has code of its own: copy the .py files of its base into the folder")
