@@ -459,7 +459,7 @@ def test_a_rank_joins_and_one_is_killed_and_the_last_rank_0_saves_the_final_mode
     logs = finish(cluster, submit(cluster, train, str(tmp_path), "relay"))
     check_samples(logs, 6, repeats=BATCHES)
     check_schedule(logs)
-    assert "counts only the steps of rank 0 in iteration" in logs[0, 0]
+    assert "counts only the steps of rank 0 in `iteration`" in logs[0, 0]
     assert {step[0] for step in steps(logs[1, 0])} == {2, 4, 5} and not steps(logs[0, 1])
     assert lines(logs[0, 1], "final") == lines(logs[1, 0], "final")
     assert lines(logs[0, 1], "final")[0].endswith(f" {6 * BATCHES} 6")

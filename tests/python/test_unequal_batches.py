@@ -4,6 +4,7 @@ import json
 import random
 import time
 from collections import Counter
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -204,6 +205,28 @@ def test_a_rank_that_joins_steps_its_own_schedulers_to_the_samples_of_the_group(
     for _ in range(cycle.last_epoch):
         expected.step()
     assert optimizer.param_groups[0]["lr"] == pytest.approx(expected_optimizer.param_groups[0]["lr"])
+
+
+@pytest.mark.parametrize("ratio, is_named", [(1, True), (4, False)])
+def test_the_steps_of_smaller_batches_are_no_change_of_the_script(caplog, ratio, is_named):
+    def start(steps):
+        optimizer = make()[1]
+        optimizer.step()
+        scheduler, rates = OneCycleLR(optimizer, 0.1, total_steps=steps), make_rates(optimizer)
+        rates.find_schedulers()
+        revision = Revision(rates._train_state, is_resumed=True)
+        revision.record_settings()
+        return scheduler, rates, revision
+
+    scheduler, rates, _ = start(50)
+    for _ in range(20):
+        scheduler.step()
+    settings = replace(rates._train_state.settings, job="former")
+    record = EpochRecord(2, rates=rates.read(), batching=Batching(periods=[1]), settings=settings)
+    scheduler, rates, revision = start(200)
+    with caplog.at_level("INFO", "nexus"):
+        RecordedRates(rates, rates._train_state, revision).load(record, ratio)
+    assert ("has changed total_steps" in caplog.text) == is_named
 
 
 # ---- what cannot differ ----

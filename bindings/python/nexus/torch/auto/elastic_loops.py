@@ -321,11 +321,11 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
             return
         if steps > _FEW_STEPS and batches * replica.size < _NEARLY_ALL * group_batches:
             self._has_warned_of_step_variable = True
-            log.warning(
+            log.info(  # Most scripts only print that count.
                 "the script counts only the steps of rank %d in %s, but len(loader) counts those of all ranks. If a "
                 "schedule or a limit depends on that count, use run.progress",
                 driver.rank,
-                ", ".join(names),
+                ", ".join(f"`{name}`" for name in names),
             )
 
     def _iterate(self) -> Iterator[Any]:

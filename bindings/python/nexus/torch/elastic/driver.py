@@ -219,7 +219,9 @@ class ElasticDriver(driver.JobDriver):
     def _report_step(self, done: int) -> None:
         """Reports a step for ``nexus job show``, in units, so that all ranks tell the same progress."""
         progress = self._participant.status.progress
-        activity.record_progress(progress, self.counter.scale.to_units(self._estimate_length(done)))
+        # The estimate follows the speed of a scheduler, which leaps when the rank joins within an epoch.
+        total = self._expected_batches or self.total or self._estimate_length(done)
+        activity.record_progress(progress, self.counter.scale.to_units(total))
         activity.report_model_progress(progress, self.version)
         activity.count_step()
 

@@ -395,7 +395,7 @@ class ElasticLearner:
             "twice, and %d were dropped",
             status.progress,
             self._group.rank,
-            self.model.trained_batches,
+            self._counter.scale.to_units(self.model.trained_batches),
             status.repeated,
             status.dropped,
         )

@@ -70,7 +70,8 @@ class RecordedRates:
         self._counts = convert_counts(record, ratio, self._rates.periods)
         write_rates(self._train_state, self._own)
         with self._rates.step_freely():
-            rates = self._revision.revise(_find_settings(record), record.rates, self._counts, self._own)
+            settings = _find_settings(record)
+            rates = self._revision.revise(settings, record.rates, self._counts, self._own, has_other_batches=True)
         # A scheduler that has not stepped yet may step within epochs later, so it keeps its own curve.
         states = [state if count_steps(state) else own for state, own in zip(rates.states, self._own.states)]
         self._rates.write(replace(rates, states=states))

@@ -202,8 +202,11 @@ def _describe_changed_keys(old: State, new: State, owner: str) -> Iterable[str]:
             yield describe_change(f"{name.lstrip('_')} of {owner}", old[name], new[name])
 
 
-def describe_changes(former: Settings, new: Settings) -> list[str]:
-    """Returns a phrase for each setting that the script has changed, such as "the learning rate from 0.1 to 0.01"."""
+def describe_changes(former: Settings, new: Settings, has_other_batches: bool = False) -> list[str]:
+    """Returns a phrase for each setting that the script has changed, such as "the learning rate from 0.1 to 0.01".
+
+    With other batches, the same script has other numbers of steps, so these say nothing.
+    """
     old_rates = _rates_or_empty(former)
     new_rates = _rates_or_empty(new)
     phrases = []
@@ -213,7 +216,7 @@ def describe_changes(former: Settings, new: Settings) -> list[str]:
             phrases.append(describe_change("the learning rate", old_base, new_base))
         phrases += _describe_changed_keys(old_group, new_group, "the optimizer")
 
-    if old_rates.scheduler_classes == new_rates.scheduler_classes:
+    if old_rates.scheduler_classes == new_rates.scheduler_classes and not has_other_batches:
         for class_name, old_state, new_state in zip(new_rates.scheduler_classes, old_rates.states, new_rates.states):
             phrases += _describe_changed_keys(old_state, new_state, class_name)
         for class_name, old_numbers, new_numbers in zip(new_rates.scheduler_classes, former.functions, new.functions):
@@ -222,7 +225,7 @@ def describe_changes(former: Settings, new: Settings) -> list[str]:
     if former.epochs and new.epochs:
         if former.epochs != new.epochs:
             phrases.append(describe_change("the number of epochs", former.epochs, new.epochs))
-    elif former.total and new.total and former.total != new.total:
+    elif former.total and new.total and former.total != new.total and not has_other_batches:
         phrases.append(describe_change("the number of steps", former.total, new.total))
     return list(dict.fromkeys(phrases))  # Several groups often have the same change.
 

@@ -341,6 +341,7 @@ class Revision:
         saved: SavedRates,
         counts: Sequence[int] | None = None,
         present: SavedRates | None = None,
+        has_other_batches: bool = False,
     ) -> SavedRates:
         """Returns the learning rates, other settings and scheduler states with which this script continues.
 
@@ -348,6 +349,7 @@ class Revision:
 
         Args:
             present: The rates that the script had before the restore, if the train state has the saved ones already.
+            has_other_batches: A rank with another batch size has saved the rates.
         """
         is_former = self._prepare_restore(former)
         if not present and counts:
@@ -367,7 +369,8 @@ class Revision:
             self._logged_former = former
             # If a number in a function has changed, the log names that number instead of the function.
             has_changed_numbers = former.functions not in ([], self._script_settings.functions)
-            self._log_changes(former, [] if has_changed_numbers else changed_functions, saved, revised)
+            changes = differences.describe_changes(former, self._script_settings, has_other_batches)
+            self._log_changes(former, changes if has_changed_numbers else changes + changed_functions, saved, revised)
         return revised
 
     def _apply_changes(
@@ -427,11 +430,8 @@ class Revision:
 
     # ---- the log ----
 
-    def _log_changes(
-        self, former: Settings, changed_functions: list[str], saved: SavedRates, revised: SavedRates
-    ) -> None:
+    def _log_changes(self, former: Settings, changes: list[str], saved: SavedRates, revised: SavedRates) -> None:
         """Logs what the script has changed since the former job, and the learning rate that results from it."""
-        changes = [*differences.describe_changes(former, self._script_settings), *changed_functions]
         if len(changes) > _LOGGED_CHANGES_MAX:
             changes[_LOGGED_CHANGES_MAX:] = [f"{len(changes) - _LOGGED_CHANGES_MAX} more settings"]
         for change in changes:
