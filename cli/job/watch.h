@@ -14,7 +14,8 @@
     {"notes", 0, "FILE", .doc = "Show lines that are appended to FILE above the progress."}
 #define WATCH_EXIT_CODES \
     "exit code is the outcome of the job: 0 succeeded, 1 failed, 2 not started within --timeout, " \
-    "3 cancelled, 4 timed out. Codes from 64 on: the command itself failed."
+    "3 cancelled, 4 timed out, 75 still running after --timeout. Other codes from 64 on: the command " \
+    "itself failed."
 /* clang-format on */
 
 /*  Shows a job's progress until the job ends, or until timeout_ms have passed (0: no limit). If a
