@@ -45,7 +45,7 @@ def language(saved, model, data):
 
         net = peft.PeftModel.from_pretrained(net, saved)
     elif saved:
-        net.load_state_dict(torch.load(saved / "model.pt"))
+        net.load_state_dict(torch.load(saved / "model.pt", map_location="cpu"))
     if not data.read_text().startswith("{"):
         tokens = encode(model, [data.read_text()]).input_ids[0].unfold(0, 16, 16)[:64]
         return net(tokens, labels=tokens).loss
@@ -106,9 +106,9 @@ def image_classes(saved, model, data):
 
     net, (x, y) = timm.create_model(f"local-dir:{model}", pretrained=True, num_classes=3).eval(), read_images(data)
     if saved and (checkpoint := next(saved.glob("*.ckpt"), None)):
-        torch.nn.ModuleDict({"net": net}).load_state_dict(torch.load(checkpoint)["state_dict"])
+        torch.nn.ModuleDict({"net": net}).load_state_dict(torch.load(checkpoint, map_location="cpu")["state_dict"])
     elif saved:
-        net.load_state_dict(torch.load(saved / "model.pt"))
+        net.load_state_dict(torch.load(saved / "model.pt", map_location="cpu"))
     return functional.cross_entropy(net(x), y)
 
 

@@ -31,8 +31,9 @@ VARIABLES = {
     "THP_MEM_ALLOC_ENABLE": "1",
 }  # huge pages for large tensors
 GAIN_MIN = 0.7  # of what the baseline has learned. A rank makes fewer steps than the baseline.
-#: The checks that need not be judged: some programs have a noisy loss, or save only within the training.
-OPTIONAL = ("loss", "saved files")
+#: The checks that need not be judged: some programs have a noisy loss, save only within the training, or
+#: load weights that they have not tested.
+OPTIONAL = ("loss", "saved files", "final weights")
 
 
 @functools.cache
@@ -111,6 +112,7 @@ def check_findings(program, result):
     for check in result["checks"]:
         if check["result"] == "failed" or (check["result"] != "passed" and check["check"] not in optional):
             yield "{result}: {trial}: {check}: {text}".format(**check)
+    yield from (f"warning: {warning}" for warning in result["warnings"])
 
 
 def check_amount(program, setting, trials):
@@ -156,10 +158,9 @@ def check_files(nexus, program, setting, trials, measure, folder):
             yield f"{name}: the ranks have saved different models: {losses}"
 
 
-def run(name, setting, folder, pretrained):
-    """Returns the result of the rehearsal, and what is wrong."""
-    program = PROGRAMS[name]
-    model, data, size = prepare(program, pretrained)
+def make_measure(program, pretrained):
+    """Returns a function that gives the loss of the files in a folder, or for None that of the untrained model."""
+    model, data, _ = prepare(program, pretrained)
 
     def measure(saved):
         import losses
@@ -170,6 +171,14 @@ def run(name, setting, folder, pretrained):
         with torch.no_grad():
             return float(getattr(losses, program.loss)(saved, model, data))
 
+    return measure
+
+
+def run(name, setting, folder, pretrained):
+    """Returns the result of the rehearsal, and what is wrong."""
+    program = PROGRAMS[name]
+    model, data, size = prepare(program, pretrained)
+    measure = make_measure(program, pretrained)
     job = describe_job(name, setting, [model, data, size.rate, size.length], folder)
     with start_cluster(folder / "cluster") as nexus:
         result = json.loads(

@@ -11,6 +11,7 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "programs"))
 import catalog
+import standin_job
 import suite
 from catalog import Setting
 
@@ -51,6 +52,17 @@ def check(name, setting, folder, monkeypatch, pretrained):
 )
 def test_tiny(name, setting, tmp_path, monkeypatch):
     check(name, setting, tmp_path, monkeypatch, pretrained=False)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("number, name", list(enumerate(catalog.PROGRAMS)))
+def test_on_the_test_double_for_a_gpu(number, name, tmp_path, monkeypatch):
+    """Each program has a fixed job in one night, and an elastic job in the next."""
+    for variable, value in {**suite.VARIABLES, "TMPDIR": str(tmp_path)}.items():
+        monkeypatch.setenv(variable, value)
+    is_elastic = bool((number + int(os.environ.get("NIGHTLY_DAY", "0"))) % 2)
+    problems = list(standin_job.run(name, is_elastic, tmp_path))
+    assert not problems, "\n".join(problems)
 
 
 @pytest.mark.nightly

@@ -164,6 +164,13 @@ for _op in (
     aten.set_.source_Tensor,
 ):
     _aten.impl(_op, lambda *args, _op=_op: _op.redispatch(_CPU, *args), "CUDA")  # these touch no data
+_aten.impl("mm.dtype", lambda left, right, dtype: left.to(dtype) @ right.to(dtype), "CUDA")  # a CPU has none of these
+_aten.impl("mm.dtype_out", lambda *args, out: out.copy_(aten.mm.dtype(*args)), "CUDA")
+_aten.impl(
+    "addmm.dtype_out",
+    lambda added, *args, beta=1, alpha=1, out: out.copy_(beta * added + alpha * aten.mm.dtype(*args)),
+    "CUDA",
+)
 _aten.impl("copy_", _copy, "CUDA")
 _aten.impl("resize_", _resize, "CUDA")
 _aten.impl("record_stream", lambda *_: None, "CUDA")

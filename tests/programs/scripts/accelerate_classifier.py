@@ -10,7 +10,7 @@ from torch.utils.data import DataLoader
 from transformers import AutoModelForSequenceClassification, AutoTokenizer, DataCollatorWithPadding, get_scheduler
 
 name, data, rate, epochs = sys.argv[1:]
-accelerator = Accelerator(cpu=True)
+accelerator = Accelerator(cpu=not torch.cuda.is_available())
 tokenizer = AutoTokenizer.from_pretrained(name)
 with accelerator.main_process_first():
     texts = load_dataset("json", data_files=data, split="train")

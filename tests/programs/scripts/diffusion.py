@@ -11,7 +11,7 @@ from torch.utils.data import DataLoader
 from torchvision import datasets, transforms
 
 name, data, rate, epochs = sys.argv[1:]
-accelerator = Accelerator(cpu=True)
+accelerator = Accelerator(cpu=not torch.cuda.is_available())
 images = datasets.ImageFolder(data, transforms.Compose([transforms.ToTensor(), transforms.Normalize([0.5], [0.5])]))
 model, noise_scheduler = UNet2DModel.from_pretrained(name), DDPMScheduler(num_train_timesteps=1000)
 model.requires_grad_(False)
@@ -25,7 +25,7 @@ scheduler = get_cosine_schedule_with_warmup(optimizer, steps // 10, steps)
 
 for _ in range(int(epochs)):
     for clean, _ in loader:
-        noise, timesteps = torch.randn_like(clean), torch.randint(1000, (len(clean),))
+        noise, timesteps = torch.randn_like(clean), torch.randint(1000, (len(clean),), device=clean.device)
         noisy = noise_scheduler.add_noise(clean, noise, timesteps)
         with accelerator.accumulate(model):
             accelerator.backward(torch.nn.functional.mse_loss(model(noisy, timesteps).sample, noise))

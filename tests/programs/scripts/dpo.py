@@ -3,6 +3,7 @@
 import sys
 
 import nexus.torch
+import torch
 from datasets import load_dataset
 from trl import DPOConfig, DPOTrainer
 
@@ -17,7 +18,7 @@ trainer = DPOTrainer(
         gradient_accumulation_steps=2,
         save_strategy="epoch",
         save_only_model=True,
-        use_cpu=True,
+        use_cpu=not torch.cuda.is_available(),
         bf16=False,
     ),
     train_dataset=load_dataset("json", data_files=data, split="train"),

@@ -3,6 +3,7 @@
 import sys
 
 import nexus.torch
+import torch
 from datasets import load_dataset
 from sentence_transformers import SentenceTransformer, SentenceTransformerTrainer, SentenceTransformerTrainingArguments
 from sentence_transformers.sentence_transformer.losses import MultipleNegativesRankingLoss
@@ -19,7 +20,7 @@ trainer = SentenceTransformerTrainer(
         batch_sampler="no_duplicates",
         save_strategy="epoch",
         save_only_model=True,
-        use_cpu=True,
+        use_cpu=not torch.cuda.is_available(),
     ),
     train_dataset=load_dataset("json", data_files=data, split="train"),
     loss=MultipleNegativesRankingLoss(model),

@@ -14,8 +14,9 @@ from torch.utils.data import DataLoader, DistributedSampler
 from transformers import AutoModelForCausalLM, AutoTokenizer
 
 name, data, rate, epochs = sys.argv[1:]
-dist.init_process_group("gloo")
-mesh = init_device_mesh("cpu", (dist.get_world_size(),))
+device = "cuda" if torch.cuda.is_available() else "cpu"
+dist.init_process_group("nccl" if device == "cuda" else "gloo")
+mesh = init_device_mesh(device, (dist.get_world_size(),))
 model, tokenizer = AutoModelForCausalLM.from_pretrained(name).train(), AutoTokenizer.from_pretrained(name)
 for layer in [module for module in model.modules() if type(module).__name__ in model._no_split_modules]:
     fully_shard(layer, mesh=mesh)
@@ -35,7 +36,8 @@ scheduler = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, int(epochs) * 
 for epoch in range(int(epochs)):
     sampler.set_epoch(epoch)
     for batch in loader:
-        model(**batch, labels=batch["input_ids"].masked_fill(batch["attention_mask"] == 0, -100)).loss.backward()
+        ids, mask = batch["input_ids"].to(device), batch["attention_mask"].to(device)
+        model(input_ids=ids, attention_mask=mask, labels=ids.masked_fill(mask == 0, -100)).loss.backward()
         torch.nn.utils.clip_grad_norm_(model.parameters(), 1.0)
         optimizer.step()
         scheduler.step()

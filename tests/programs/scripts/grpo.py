@@ -3,6 +3,7 @@
 import sys
 
 import nexus.torch
+import torch
 from datasets import load_dataset
 from trl import GRPOConfig, GRPOTrainer
 
@@ -24,7 +25,7 @@ trainer = GRPOTrainer(
         max_completion_length=2,
         save_strategy="epoch",
         save_only_model=True,
-        use_cpu=True,
+        use_cpu=not torch.cuda.is_available(),
         bf16=False,
     ),
     train_dataset=load_dataset("json", data_files=data, split="train"),

@@ -32,7 +32,7 @@ class Classifier(lightning.LightningModule):
 lightning.seed_everything(0)
 images = datasets.ImageFolder(data, transforms.ToTensor())
 trainer = lightning.Trainer(
-    max_epochs=int(epochs), accelerator="cpu", devices=int(os.environ.get("WORLD_SIZE", "1")), default_root_dir="out"
+    max_epochs=int(epochs), devices=int(os.environ.get("WORLD_SIZE", "1")), default_root_dir="out"
 )
 nexus.torch.diloco(trainer)
 trainer.fit(Classifier(len(images.classes)), DataLoader(images, 8, shuffle=True))

@@ -3,6 +3,7 @@
 import sys
 
 import nexus.torch
+import torch
 from datasets import load_dataset
 from transformers import (
     AutoModelForSeq2SeqLM,
@@ -27,7 +28,7 @@ trainer = Seq2SeqTrainer(
         save_strategy="epoch",
         save_only_model=True,
         load_best_model_at_end=True,
-        use_cpu=True,
+        use_cpu=not torch.cuda.is_available(),
     ),
     train_dataset=pairs["train"],
     eval_dataset=pairs["test"],

@@ -14,14 +14,14 @@ from torch.utils.data import DataLoader, DistributedSampler
 from torchvision import datasets, transforms
 
 name, data, rate, epochs = sys.argv[1:]
-args = argparse.Namespace(device="cpu")
-timm.utils.init_distributed_device(args)
+args = argparse.Namespace(device="cuda" if torch.cuda.is_available() else "cpu")
+device = timm.utils.init_distributed_device(args)
 timm.utils.random_seed(42, args.rank)
 
 images = datasets.ImageFolder(data, transforms.ToTensor())
 sampler = DistributedSampler(images) if args.distributed else None
 loader = DataLoader(images, 8, shuffle=sampler is None, sampler=sampler)
-net = timm.create_model(f"local-dir:{name}", pretrained=True, num_classes=len(images.classes))
+net = timm.create_model(f"local-dir:{name}", pretrained=True, num_classes=len(images.classes)).to(device)
 model = torch.nn.parallel.DistributedDataParallel(net) if args.distributed else net
 optimizer = timm.optim.create_optimizer_v2(net, "adamw", lr=float(rate), weight_decay=0.01, fused=True)
 nexus.torch.diloco(model, optimizer, loader)
@@ -32,7 +32,7 @@ for epoch in range(int(epochs)):
         sampler.set_epoch(epoch)
     for x, y in loader:
         optimizer.zero_grad()
-        torch.nn.functional.cross_entropy(model(x), y).backward()
+        torch.nn.functional.cross_entropy(model(x.to(device)), y.to(device)).backward()
         optimizer.step()
     scheduler.step(epoch + 1)
     if timm.utils.is_primary(args):

@@ -3,6 +3,7 @@
 import sys
 
 import nexus.torch
+import torch
 from datasets import load_dataset
 from transformers import (
     AutoFeatureExtractor,
@@ -39,7 +40,7 @@ trainer = Seq2SeqTrainer(
         warmup_steps=0.1,
         save_steps=0.25,
         save_only_model=True,
-        use_cpu=True,
+        use_cpu=not torch.cuda.is_available(),
     ),
     train_dataset=speech.shuffle(seed=0, buffer_size=50).map(prepare, remove_columns=["audio", "sentence"]),
     data_collator=collate,
