@@ -40,11 +40,12 @@ class Comparison:
 
     @property
     def may_have_stopped_elsewhere(self) -> bool:
-        """Whether such a script has trained another amount than the baseline, and not with as many tests."""
-        share = count_samples(self.trial.steps) / (self.amount * count_samples(self.baseline.steps))
+        """Whether such a script has trained another amount than the baseline or the calm job, and not with as many tests."""
+        samples = count_samples(self.trial.steps)
+        shares = samples / (self.amount * count_samples(self.baseline.steps)), samples / count_samples(self.calm.steps)
         tests, wanted = (len(one.leaders[0].evaluations) for one in (self.trial, self.baseline))
         has_other_tests = bool(self.trial.fault) or tests != wanted
-        return self.may_stop_early and has_other_tests and abs(share - 1) > _SAME_LENGTH_TOLERANCE
+        return self.may_stop_early and has_other_tests and any(abs(one - 1) > _SAME_LENGTH_TOLERANCE for one in shares)
 
     @property
     def counts_own_steps(self) -> bool:

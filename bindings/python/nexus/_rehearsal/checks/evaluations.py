@@ -53,7 +53,7 @@ def check_final_weights(comparison: Comparison) -> Finding:
         return failed(f"the script ends with weights that it has not tested in the training. {without}", _KEEP_THE_BEST)
     text = f"the script ends with the weights that it has tested after step {found}"
     fault_step = len(trial.list_attempts(trial.victim)[0].steps)
-    if wanted < fault_step < found:
+    if wanted < fault_step <= found:
         return not_judged(
             f"{text}. {without}. It may have forgotten them, or a later test was better by chance",
             f"If its log shows an earlier test that was better: {_KEEP_THE_BEST}",

@@ -144,6 +144,7 @@ class Recorder:
         batches, self._batches = self._batches, []
         further, self._further = self._further, []
         losses, self._losses = self._losses, []
+        self._has_evaluated &= not self._is_void()  # the first job may have been stopped before its last test
         if self._is_void() or all(parameter.grad is None for parameter in parameters):
             return
         weights = self._weights.note_after_step(parameters)
