@@ -44,8 +44,10 @@ def fit(folder, how):
         print("epoch", epoch, "is over")
         if history[-1] < stopper.best:
             best_weights = copy.deepcopy(model.state_dict())
+            torch.save(best_weights, "best.pt")
         if stopper(history[-1]) or (script.is_impatient and run.replaying):
             break
+    assert torch.load("best.pt")["bias"] == best_weights["bias"]
     best_epoch = history.index(min(history))
     print("result", best_epoch, epoch, len(history), stopper.best, abs(best_weights["bias"].item() - BEST_BIAS))
 
@@ -68,7 +70,7 @@ def test_a_resumed_script_ends_with_its_best_weights(cluster, tmp_path, how, ran
     assert best_epoch > PATIENCE and last_epoch == best_epoch + PATIENCE == tests - 1, log
     assert loss == best_loss < 0.1, log
     assert ("epoch 0 is over" in log) == (how != "epochs"), log
-    assert not re.search("not restored|would lose|no checkpoint has|has written", log), log
+    assert not re.search("not restored|would lose|no checkpoint has|has written|lacks best", log), log
 
 
 @pytest.mark.nightly

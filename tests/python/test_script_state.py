@@ -5,9 +5,12 @@ import copy
 import itertools
 import logging
 import random
+import re
+import sys
 import time
 from collections import Counter, defaultdict, deque
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import NamedTuple
 
 import numpy
@@ -16,13 +19,13 @@ import torch
 from torch import nn
 
 from nexus.torch import Refusal
-from nexus.torch.auto import objects
+from nexus.torch.auto import best_files, objects
 from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.replay import ReplayGuard, split_by_size
 from nexus.torch.auto.rewind import Rewind
 from nexus.torch.auto.scopes import format_names
 from nexus.torch.auto.variables import ScriptVariables, keep_changed
-from nexus.torch.core.state import SavedVariables, loading, write_state
+from nexus.torch.core.state import SavedObjects, SavedVariables, loading, write_state
 from nexus.torch.elastic.epoch_record import EpochRecord
 
 
@@ -346,3 +349,77 @@ def test_a_late_rank_gets_the_best_loss_only_with_the_best_weights(tmp_path, cap
     assert losses == [2.0] and average.weight.mean() == 2
     assert (best_loss, best is None) == ((float("inf"), True) if is_stale else (2.0, False))
     assert ("no checkpoint has the present value of best," in caplog.text) == is_stale
+
+
+@pytest.mark.parametrize("epoch, warns", [(5, False), (6, False), (2, True)])
+def test_a_best_model_of_another_rank_or_epoch_comes_with_its_loss(caplog, tmp_path, epoch, warns):
+    model = nn.Linear(200, 100)
+    best_loss, best = float("inf"), None
+    replay = ReplayGuard(ScriptVariables([model]), [model], tmp_path / "marker")
+    replay.variables.record_initial()
+    best_loss, best = 3.0, {name: torch.full_like(value, 3) for name, value in model.state_dict().items()}
+    replay.read_changed(epoch)
+    checkpoint = replay.read_large()
+    best_loss, best = 2.0, {name: torch.full_like(value, 2) for name, value in model.state_dict().items()}
+    record = EpochRecord(5, variables=replay.read_changed(5)).add_large_variables(checkpoint)
+    best_loss, best = 9.0, None
+    replay.restore_caught_up(record.variables, [])
+    assert best_loss == best["bias"][0] == 3 and ("the script forgets it" in caplog.text) == warns
+
+
+def test_a_checkpoint_has_an_average_of_epochs_as_it_was_when_the_epoch_began(tmp_path):
+    model = nn.Linear(200, 100)
+    average = torch.optim.swa_utils.AveragedModel(model)
+    replay = ReplayGuard(ScriptVariables([model]), [model], tmp_path / "marker")
+    replay.variables.record_initial()
+    for epoch in range(4):
+        replay.read_changed(epoch)
+        model.weight.data += 1
+        replay.end_epoch()
+        average.update_parameters(model)
+    (state,) = replay.read_large().modules.values()
+    assert (state["n_averaged"], average.n_averaged) == (3, 4)
+
+
+# ---- files
+
+
+def save_in_epochs(folder, monkeypatch, epochs_by_path):
+    """Returns what is kept after 8 epochs, of a model with 100 parameters."""
+    folder.mkdir()
+    monkeypatch.chdir(folder)
+    files, saved = best_files.BestFiles(lambda: 100), SavedObjects()
+    files.begin()
+    for epoch in range(8):
+        for path in (Path(path) for path, epochs in epochs_by_path.items() if epoch in epochs):
+            path.parent.mkdir(exist_ok=True)
+            path.write_text(str(epoch) * (epoch + (400 if path.suffix == ".pt" else 1)))
+        files.begin_epoch()
+    files.add_to(saved)
+    return saved
+
+
+def test_only_the_files_of_a_best_model_come_back(tmp_path, monkeypatch, caplog):
+    best = (0, 1, 2, 5)
+    epochs = {"best.pt": range(6), "top/model.pt": best, "top/config.json": best, "log.txt": best}
+    others = {"last.pt": range(8), "third.pt": range(0, 8, 3), "epoch-4.pt": (4,)}
+    saved = save_in_epochs(tmp_path / "first", monkeypatch, {**epochs, **others})
+    (folder := tmp_path / "second").mkdir()
+    monkeypatch.chdir(folder)
+    Path("best.pt").write_text("from a replayed epoch")
+    at_exit = []
+    monkeypatch.setattr(best_files.ending, "call_at_any_exit", at_exit.append)
+    best_files.BestFiles(lambda: 100).write(saved)
+    found = {str(path): path.read_text()[0] for path in Path().rglob("*.*")}
+    assert found == dict.fromkeys(("best.pt", "top/model.pt", "top/config.json"), "5")
+
+    Path("last.pt").touch()
+    monkeypatch.setattr(sys, "last_value", FileNotFoundError(2, "missing", "epoch-4.pt"), raising=False)
+    at_exit[0]()
+    assert sorted(re.findall(r"this rank lacks (\S+),", caplog.text)) == ["epoch-4.pt", "third.pt"]
+
+
+def test_a_file_beyond_the_limit_is_named_when_it_is_saved(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(best_files, "BYTES_MAX", 300)
+    assert not save_in_epochs(tmp_path / "first", monkeypatch, {"best.pt": (0, 1)}).values
+    assert "a resumed job would lack best.pt" in caplog.text

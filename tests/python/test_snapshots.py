@@ -20,8 +20,8 @@ KEYS = {
     "position, gradients, over, script, early, at step, ended, framework, trainer, callbacks, loop, objects, schedule",
     SynchronousSnapshot: f"{HELD}, {DATA}, model, frozen, gradients, steps, seed, agreed, position, details, script, epochs, checkpoint, "
     "schedule",
-    SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies, rates, objects, sums, program",
-    SavedObjects: "rank, values, copies, origins",
+    SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies, rates, objects, sums, program, epoch",
+    SavedObjects: "rank, values, copies, origins, files",
     SavedScript: "variables, idle, history, spare",
     SavedStep: "variables, generators",
     journal.CycleResult: "base, buffers, named notes, seconds, momentum",

@@ -102,7 +102,7 @@ class ReplayLoop(ElasticLoop):
 
     def on_caught_up(self, record: EpochRecord | None) -> None:
         """Lets a script that has caught up train. It gets the record's variables."""
-        self._replay.end()
+        self._replay.end(record.variables if record else None)
         if not record:
             return
         train_state = self._driver.train_state
@@ -245,6 +245,8 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
                 advice=WHILE_ADVICE,
             )
         super().on_caught_up(record)
+        if record:  # The next checkpoint must not have the variables of the replay.
+            self._replay.read_changed(record.number)
 
     def count_epochs(self) -> int:
         return self._latest_epoch.number + 1 if self._latest_epoch else self._skipped_epochs
@@ -343,7 +345,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
             self._replay.variables.record_initial()
         if driver.is_catching_up:
             self._replay.rewind.begin_epoch()
-        variables = self._replay.read_changed()
+        variables = self._replay.read_changed(None if driver.is_catching_up else self.count_epochs())
         start_counts = _EpochStartCounts(
             self._replay.variables.read_step_counts(), driver.counter.batches, driver.steps, driver.progress
         )
@@ -382,6 +384,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
                             "gang.elastic each one is an epoch of the group: make a second loader for one of them"
                         )
             self._warn_of_step_variable(start_counts)
+            self._replay.end_epoch()
         except GeneratorExit:
             if epoch and not is_finalizing() and frames.left_on_purpose():
                 driver.leave_epoch(epoch.end)

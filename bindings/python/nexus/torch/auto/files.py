@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import os
+from collections.abc import Collection
 from typing import Any
 
 import torch
@@ -79,8 +80,11 @@ class FileGuard:
         if self._files_before is None:
             self._files_before = list_files()
 
-    def release(self) -> list[str]:
+    def release(self, restored: Collection[str] = ()) -> list[str]:
         """Lets the script replace files again. Warns of those that it has written since ``track_writes``.
+
+        Args:
+            restored: The files that will get their saved content, and need no warning.
 
         Returns:
             The files that it has written while the guard was active.
@@ -89,7 +93,9 @@ class FileGuard:
             torch.save = self._original_save
         if self._files_before is not None:
             self._written_paths.update(file.path for file in list_files() - self._files_before)
-            _warn_of_written(sorted(map(os.path.relpath, self._written_paths)))
+            folders = {os.path.dirname(path) for path in restored} - {""}
+            paths = set(map(os.path.relpath, self._written_paths)).difference(restored)
+            _warn_of_written(sorted(path for path in paths if os.path.dirname(path) not in folders))
         written = self._written_paths
         self._written_paths = set()
         self._original_save = None

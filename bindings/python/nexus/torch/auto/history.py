@@ -95,7 +95,8 @@ class EpochHistory:
     def _read_present_state(self) -> dict[str, Any]:
         """Returns the contents for the file of an epoch: tensors, stateful objects and changed variables."""
         tensors = self._list_tensors()
-        after_epoch = _AfterEpoch(self._train_state.read_objects(), keep_changed(self._variables.describe()))
+        variables = keep_changed(self._variables.describe(objects=self._variables.objects.read(with_files=False)))
+        after_epoch = _AfterEpoch(self._train_state.read_objects(), variables)
         return {**tensors, **after_epoch.to_dict()}
 
     def write(self, epoch: int) -> None:

@@ -16,6 +16,7 @@ import torch
 from torch.utils.data import DataLoader
 
 from nexus.torch.auto import frames, process
+from nexus.torch.auto.best_files import BestFiles
 from nexus.torch.auto.encoding import LEFT_OUT, Decoder, Encoder, UnusableError, reseed
 from nexus.torch.auto.probe import CONTAINERS, PARTS_MAX, ValueProbe, identify, is_numpy, refer_to, walk
 from nexus.torch.auto.scopes import Scopes, is_nested, list_variables, strip_scope
@@ -55,6 +56,11 @@ def read_rank() -> int:
     return int(os.environ.get("NEXUS_RANK", "0"))
 
 
+def count_trained(models: Sequence[torch.nn.Module]) -> int:
+    """Returns the number of trained parameters. A file with the model has at least so many bytes."""
+    return sum(one.numel() for model in models for one in model.parameters() if one.requires_grad)
+
+
 class ScriptObjects:
     """The script's variables that are neither numbers nor copies of the model as a module.
 
@@ -79,6 +85,7 @@ class ScriptObjects:
         self._initial: dict[str, _Initial] = {}
         self._is_in_step = False
         self.unsaved: set[str] = set()
+        self.files = BestFiles(lambda: count_trained(models))
 
     def _find_saved_ids(self) -> set[int]:
         """Returns the objects that are saved anyway or need no saving, with all that they contain."""
@@ -115,6 +122,7 @@ class ScriptObjects:
         self._scopes.open_values(lambda value: identify(value) in saved_ids or self._is_found(value))
         self._initial = {key: _Initial(refer_to(value), probe) for key, value, probe in self.probe_all()}
         self._is_in_step = is_in_step
+        self.files.begin()
 
     def was_none(self, key: str) -> bool:
         return key in self._initial and self._initial[key].probe.checksum == ValueProbe(None, set()).checksum
@@ -156,7 +164,7 @@ class ScriptObjects:
             changed.append(_Changed(key, value, is_declared=not (is_of_loop or is_of_step)))
         return changed
 
-    def read(self, new_bytes_max: int = _NEW_BYTES_MAX) -> SavedObjects:
+    def read(self, new_bytes_max: int = _NEW_BYTES_MAX, with_files: bool = True) -> SavedObjects:
         """Returns the variables that the training has changed. Their large tensors are not copied.
 
         A variable that is not declared belongs to a batch, unless it is a copy of the model or has few bytes.
@@ -188,6 +196,8 @@ class ScriptObjects:
                 saved.copies.append(key)
             elif initial:
                 saved.origins[key] = initial.probe.checksum
+        if with_files:
+            self.files.add_to(saved)
         return saved
 
     def find_device(self, device_type: str) -> torch.device | str:
@@ -199,7 +209,7 @@ class ScriptObjects:
 
         A value of another rank is left out if that rank has begun with another one, such as its share of the data.
         """
-        restored, failed = set(), set()
+        restored, failed = self.files.write(saved), set()
         decoder = Decoder(self.find_device)
         for key, variables in self._scopes.find(saved.values):
             name, initial = strip_scope(key), self._initial.get(key)

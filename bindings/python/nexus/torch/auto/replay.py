@@ -6,6 +6,7 @@ from the newest checkpoint.
 
 from __future__ import annotations
 
+import copy
 import os
 import zlib
 from collections.abc import Sequence
@@ -15,7 +16,9 @@ from typing import Any
 
 import torch
 
+from nexus.torch.auto.best_files import list_kept
 from nexus.torch.auto.files import FileGuard
+from nexus.torch.auto.objects import count_trained
 from nexus.torch.auto.probe import sample_tensors
 from nexus.torch.auto.rewind import Rewind
 from nexus.torch.auto.scopes import format_names
@@ -38,7 +41,7 @@ def _list_large(saved: SavedVariables) -> dict[str, Any]:
 
 
 def split_by_size(saved: SavedVariables) -> tuple[SavedVariables, SavedVariables]:
-    """Returns the variables for an epoch record, and the rest for a checkpoint. Both have checksums of that rest."""
+    """Returns the variables for an epoch record, and all for a checkpoint. Both have checksums of the large ones."""
     objects = saved.objects or SavedObjects()
     sizes = {key: count_bytes(value) for key, value in objects.values.items()}
     small, rest = {}, dict(objects.values)
@@ -47,10 +50,9 @@ def split_by_size(saved: SavedVariables) -> tuple[SavedVariables, SavedVariables
         room -= sizes[key]
         if room >= 0:
             small[key] = rest.pop(key)
-    large = SavedVariables(modules=saved.modules, objects=replace(objects, values=rest))
-    large.sums = {key: _checksum(value) for key, value in _list_large(large).items()}
-    recorded = replace(saved, modules={}, copies=list(saved.modules), objects=replace(objects, values=small))
-    return replace(recorded, sums=large.sums), large
+    sums = {key: _checksum(value) for key, value in {**saved.modules, **rest}.items()}
+    whole = replace(saved, copies=list(saved.modules), objects=objects, sums=sums)
+    return replace(whole, modules={}, objects=replace(objects, values=small)), whole
 
 
 class ReplayGuard:
@@ -66,23 +68,44 @@ class ReplayGuard:
         self._has_trained_here = marker.exists()
         self._has_saved_model = False  # On its way to the group.
         self._large = SavedVariables()
+        self._changed_keys: set[str] = set()  # The large variables that the last epoch has changed.
 
     def _has_earlier_files(self) -> bool:
         """Returns whether the script's files from before a restart are here, such as the model with the best loss."""
         return replica.lead("the files", lambda: self._has_trained_here or self.files.has_blocked_save)
 
     @activity.exchanging
-    def read_changed(self) -> SavedVariables:
-        """Returns the variables to publish for ranks that join later, and keeps the large ones for a checkpoint."""
+    def read_changed(self, epoch: int | None = None) -> SavedVariables:
+        """Returns the variables to publish for ranks that join later, and keeps all of them for a checkpoint.
+
+        Args:
+            epoch: The epoch that begins, if the script is where the group is.
+        """
+        if epoch is not None:
+            self.variables.objects.files.begin_epoch()
         objects = self.variables.objects.read(_NEW_BYTES_MAX)
+        former_sums = self._large.sums or {}
         recorded, self._large = split_by_size(keep_changed(self.variables.describe(objects=objects)))
+        self._large.epoch = epoch
+        self._changed_keys = {key for key, _ in (recorded.sums or {}).items() - former_sums.items()}
         return recorded
 
+    @activity.exchanging
+    def end_epoch(self) -> None:
+        """Copies the modules that only the code between epochs changes, such as the average of SWA.
+
+        A rank that gets the final checkpoint runs that code once more, and must begin with what was before it.
+        """
+        modules, sums = self._large.modules, self._large.sums or {}
+        steady = {key: state for key, state in modules.items() if sums[key] == _checksum(state)}
+        for key in steady.keys() & self._changed_keys:
+            modules[key] = {name: copy.deepcopy(value) for name, value in steady[key].items()}
+
     def read_large(self) -> SavedVariables | None:
-        """Returns the large variables. One that changes in each step has no checksum: any recent value serves."""
+        """Returns all variables if some are large. One that changes in each step has no checksum."""
         values, sums = _list_large(self._large), self._large.sums or {}
         steady = {key: checksum for key, checksum in sums.items() if checksum == _checksum(values[key])}
-        return replace(self._large, sums=steady) if values else None
+        return replace(self._large, sums=steady) if sums else None
 
     def end_replayed_epoch(self, saved: SavedVariables | None, epochs: int) -> None:
         """A script that has its earlier files gets the group's best loss. Any other one saves the newest model."""
@@ -118,7 +141,14 @@ class ReplayGuard:
                 "these variables are not restored, because they may belong to a model that this rank lacks: %s",
                 ", ".join(format_names(unrestored)),
             )
-        if missing:
+        if saved.epoch is not None and not missing:
+            log.warning(
+                "%s and the floats of the script are those of the last checkpoint, from before epoch %d. If a later "
+                "model was the best one, the script forgets it",
+                ", ".join(format_names(saved.sums or ())),
+                saved.epoch,
+            )
+        elif missing:
             log.warning(
                 "no checkpoint has the present value of %s, so it begins anew on this rank. If it is the best model, "
                 "the script forgets the models before this place",
@@ -149,10 +179,10 @@ class ReplayGuard:
                     return bool(average)
         return False
 
-    def end(self) -> None:
-        """Lets a late script replace files again once it has reached the others."""
-        sizes = [os.path.getsize(path) for path in self.files.release() if os.path.isfile(path)]
-        trained = sum(one.numel() for model in self._models for one in model.parameters() if one.requires_grad)
-        self._has_saved_model = any(size >= trained for size in sizes)
+    def end(self, saved: SavedVariables | None = None) -> None:
+        """Lets a late script replace files again once it has reached the others, who have these variables."""
+        written = self.files.release(list_kept(saved.objects if saved else None))
+        sizes = [os.path.getsize(path) for path in written if os.path.isfile(path)]
+        self._has_saved_model = any(size >= count_trained(self._models) for size in sizes)
         self.rewind.end()
         self._marker.touch()

@@ -174,11 +174,14 @@ class ScheduleWatch:
         """Warns of each scheduler that is still far from its last step. Call it when the training has ended."""
         if not self._is_enabled:
             return
-        for scheduler in self._train_state.schedulers:
-            reached_step = getattr(scheduler, "last_epoch", 0)
-            has_stepped = reached_step > 0
-            if not has_stepped:
-                continue
+        stepped = [scheduler for scheduler in self._train_state.schedulers if getattr(scheduler, "last_epoch", 0) > 0]
+        for scheduler in stepped:
+            reached_step = scheduler.last_epoch
+            optimizer = getattr(scheduler, "optimizer", None)
+            if any(
+                other is not scheduler and other.optimizer is optimizer and not last_step(other) for other in stepped
+            ):
+                continue  # A scheduler without an end may have taken over, as SWALR does.
             final_step = last_step(scheduler) or 0
             if reached_step < _REACHED_SHARE_MIN * final_step:
                 log.warning(

@@ -15,6 +15,10 @@ _BYTES_MAX = 64 << 10
 NO_RANK = -1
 
 
+def _list_held(saved: SavedVariables) -> set[str]:
+    return {*saved.modules, *(saved.objects.values if saved.objects else ())}
+
+
 @dataclass
 class EpochRecord(Record):
     """The small state that a rank needs to join the group in an epoch: counts, learning rates and script variables.
@@ -77,12 +81,22 @@ class EpochRecord(Record):
         return self.number > epoch or (self.number == epoch and self.has_ended)
 
     def add_large_variables(self, large: SavedVariables | None) -> EpochRecord:
-        """Returns the record with the variables from a checkpoint that have not changed since, as far as is known."""
+        """Returns the record with the variables from a checkpoint that have not changed since, as far as is known.
+
+        A best model and its loss belong together. So if a large value differs, both come from the checkpoint, and
+        ``variables.epoch`` tells if that is older. It also differs between ranks that have their own buffers.
+        """
         small = self.variables
         if not small or not large:
             return self
         sums, large_sums = small.sums or {}, large.sums or {}
         keys = {key for key, checksum in sums.items() if large_sums.get(key, checksum) == checksum}
+        if keys != sums.keys() and large.epoch is not None and sums.keys() <= _list_held(large):
+            if large.epoch == self.number:
+                return replace(self, variables=replace(large, epoch=None))
+            floats = {key: value for key, value in large.numbers.items() if not isinstance(value, int)}
+            older_epoch = large.epoch if large.epoch < self.number else None
+            small, keys = replace(small, numbers={**small.numbers, **floats}, epoch=older_epoch), set(sums)
         objects = small.objects or SavedObjects()
         values = {key: value for key, value in (large.objects or SavedObjects()).values.items() if key in keys}
         modules = {key: state for key, state in large.modules.items() if key in keys}

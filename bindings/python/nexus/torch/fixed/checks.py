@@ -95,9 +95,9 @@ class ConsistencyChecks:
             return
         message = (
             f"the script of rank {self._group.rank} has ended at step {steps}, but rank {training_ranks[0]} trains on. "
-            "All ranks must train the same number of batches, but each has its own training loss, and within an epoch "
-            "its own model. To stop by a test within an epoch, call run.merge() before that test. Do not stop by the "
-            f"training loss. {_LOST_COUNT_ADVICE}"
+            "All ranks must train the same number of batches, but each has its own training loss, its own moving "
+            "average, and within an epoch its own model. So stop by a test of the model itself, and within an epoch "
+            f"call run.merge() before that test; or give the job a range of ranks. {_LOST_COUNT_ADVICE}"
         )
         marker_file = task_path(self._group, f"ended-at-{steps}")
         has_ended_here_before = marker_file.exists()

@@ -93,9 +93,11 @@ def record_disagreement(group: Group, text: str) -> Disagreement:
 
 def explain_unfinished_catch_up(rank: int, name: str = "run") -> Invalid:
     """Returns the error for a script that has ended before it caught up. ``name`` is its object with ``replaying``."""
+    way_out = ". A loop over run.epochs(count) repeats no epoch" if name == "run" else ""
     return Invalid(
         f"rank {rank} has returned to a training that had begun, and its script has ended before it was where the "
         f"training is. A script must not skip epochs to resume, and must not stop early while {name}.replaying is true"
+        f"{way_out}"
     )
 
 

@@ -210,12 +210,14 @@ class SavedObjects(Record):
         values: In the form of auto/encoding.py.
         copies: The values that contain a copy of the model.
         origins: A checksum of each other value before the training, if there was one.
+        files: The model files that the script has saved, and whether it has replaced each.
     """
 
     rank: int = 0
     values: State = field(default_factory=dict)
     copies: list[str] = field(default_factory=list)
     origins: dict[str, int] = field(default_factory=dict)
+    files: dict[str, bool] | None = None
 
 
 @dataclass
@@ -234,6 +236,7 @@ class SavedVariables(Record):
         rates: The learning rates before the training.
         sums: In an elastic job, a checksum of each module and value that only the checkpoints have.
         program: A checksum of the script's file, and the small numbers in its arguments and its environment.
+        epoch: In the checkpoint of an elastic job, the epoch that has begun with these variables.
     """
 
     numbers: State = field(default_factory=dict)
@@ -249,6 +252,7 @@ class SavedVariables(Record):
     objects: SavedObjects | None = None
     sums: dict[str, int] | None = None
     program: tuple[int, list[int]] | None = None
+    epoch: int | None = None
 
 
 @dataclass

@@ -1,0 +1,164 @@
+"""Keeps the files in which a script has its best model, because the variable with its best loss is kept too.
+
+Such a file is as large as the model, and the script replaces it after some epochs, but not in a regular rhythm. A file
+that is replaced regularly has nothing that a checkpoint lacks, and would only slow the checkpoints down.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path, PurePath
+from typing import Any
+
+import torch
+
+from nexus.torch.core.outcome import File, list_files
+from nexus.torch.core.rank import ending, log, replica
+from nexus.torch.core.state import SavedObjects, loading
+
+#: The key of a file among the saved variables begins so.
+PREFIX = "file:"
+#: All kept files together. A rank has them in its memory.
+BYTES_MAX = 256 << 20
+#: So many other model files are remembered by their names.
+_NAMES_MAX = 20
+#: A search that takes longer than this may take this share of the time.
+_QUICK_SEARCH_S, _SEARCH_SHARE = 0.05, 0.01
+_ADVICE = "Keep the best weights in a variable, as in best = copy.deepcopy(model.state_dict())"
+
+
+@dataclass
+class _Saves:
+    """The epochs in which the script has saved a file. ``interval`` is 0 until it has replaced the file."""
+
+    last_epoch: int
+    interval: int = 0
+    is_regular: bool = True
+
+    def add(self, epoch: int) -> None:
+        self.is_regular &= self.interval in (0, epoch - self.last_epoch)
+        self.interval, self.last_epoch = epoch - self.last_epoch, epoch
+
+    def is_irregular(self, epoch: int) -> bool:
+        return not self.is_regular or 0 < self.interval <= epoch - self.last_epoch
+
+
+def _read(path: str) -> torch.Tensor:
+    return torch.frombuffer(bytearray(Path(path).read_bytes()), dtype=torch.uint8)
+
+
+def _write(path: Path, content: torch.Tensor) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    data = bytearray(len(content))
+    loading.copy(torch.frombuffer(data, dtype=torch.uint8), content)
+    unfinished = path.with_name(f".{path.name}.new")
+    unfinished.write_bytes(data)
+    unfinished.replace(path)
+
+
+def list_kept(saved: SavedObjects | None) -> set[str]:
+    """Returns the paths of the files that come back with these variables."""
+    return {key.removeprefix(PREFIX) for key in saved.copies if key.startswith(PREFIX)} if saved else set()
+
+
+class BestFiles:
+    """Watches the model files in the working directory. Only the first process of a rank does that."""
+
+    def __init__(self, count_parameters: Callable[[], int]):
+        self._count_parameters = count_parameters
+        self._epoch = 0
+        self._present: set[File] | None = None
+        self._next_search = 0.0
+        self._saves: dict[str, _Saves] = {}
+        self._companions: dict[str, list[str]] = {}  # Small files that a folder has got together with a model file.
+        self._contents: dict[str, tuple[tuple[int, int], torch.Tensor]] = {}  # With the file's time and size.
+        self._lacking: dict[str, bool] = {}  # Of an earlier attempt, and whether it has replaced the file.
+        self._has_warned = False
+
+    def begin(self) -> None:
+        """Takes the present files as not saved by the training."""
+        self._present = None if replica.process else list_files()
+
+    def begin_epoch(self) -> None:
+        """Notes the files that the script has saved since the last call."""
+        began = time.monotonic()
+        if self._present is None or began < self._next_search:
+            return
+        self._epoch += 1
+        before, self._present = self._present, list_files()
+        sizes = {os.path.relpath(file.path): file.size for file in self._present - before}
+        model_bytes = self._count_parameters() if sizes else 0
+        for path in (path for path, size in sizes.items() if size >= model_bytes):
+            self._lacking.pop(path, None)
+            if path in self._saves:
+                self._saves[path].add(self._epoch)
+            else:
+                self._saves[path] = _Saves(self._epoch)
+            folder = os.path.dirname(path)
+            small = (other for other, size in sizes.items() if 0 < size < model_bytes)
+            self._companions[path] = [other for other in small if folder and os.path.dirname(other) == folder]
+        if (seconds := time.monotonic() - began) > _QUICK_SEARCH_S:
+            self._next_search = began + seconds / _SEARCH_SHARE
+
+    def _read_contents(self, paths: list[str], room: int) -> Iterator[tuple[str, torch.Tensor]]:
+        known, self._contents = self._contents, {}
+        for path in paths:
+            with suppress(OSError, ValueError):  # The script has removed or emptied it.
+                status = os.stat(path)
+                version = status.st_mtime_ns, status.st_size
+                if status.st_size > room:
+                    self._warn_of_size(path)
+                    continue
+                room -= status.st_size
+                self._contents[path] = known[path] if known.get(path, (None,))[0] == version else (version, _read(path))
+                yield path, self._contents[path][1]
+
+    def _warn_of_size(self, path: str) -> None:
+        if not self._has_warned and os.environ.get("NEXUS_RANK", "0") == "0":
+            self._has_warned = True
+            log.warning("a resumed job would lack %s: Nexus keeps %d MiB of files. %s", path, BYTES_MAX >> 20, _ADVICE)
+
+    def add_to(self, saved: SavedObjects) -> None:
+        """Adds the files with a best model, and the names of the other model files."""
+        kept = [path for path, saves in self._saves.items() if saves.is_irregular(self._epoch)]
+        companions = [other for path in kept for other in self._companions.get(path, ())]
+        for path, content in self._read_contents(list(dict.fromkeys(kept + companions)), BYTES_MAX):
+            saved.values[PREFIX + path] = "file", content
+            saved.copies += [PREFIX + path] * (path in kept)
+        names = {**self._lacking, **{path: saves.interval > 0 for path, saves in self._saves.items()}}
+        saved.files = dict(sorted(names.items(), key=lambda item: item[1])[-_NAMES_MAX:]) or None
+
+    def write(self, saved: SavedObjects) -> set[str]:
+        """Restores the kept files. Returns their keys."""
+        if replica.process:
+            return set()
+        contents: dict[str, Any] = {key: value[1] for key, value in saved.values.items() if key.startswith(PREFIX)}
+        for key, content in contents.items():
+            path = key.removeprefix(PREFIX)
+            is_inside = not PurePath(path).is_absolute() and ".." not in PurePath(path).parts
+            if is_inside and (key in saved.copies or not os.path.exists(path)):  # A companion may be an open log.
+                _write(Path(path), content)
+        for path in list_kept(saved):
+            self._saves[path] = _Saves(self._epoch, interval=1, is_regular=False)
+            siblings = (key.removeprefix(PREFIX) for key in contents if key not in saved.copies)
+            self._companions[path] = [one for one in siblings if os.path.dirname(one) == os.path.dirname(path)]
+        if saved.files:
+            self._lacking = {path: replaces for path, replaces in saved.files.items() if not os.path.exists(path)}
+            self.begin()
+            ending.call_at_any_exit(self._warn_of_lacking)
+        return set(contents)
+
+    def _warn_of_lacking(self) -> None:
+        """Warns at the exit of a file that the script has missed, or has kept replacing only before its restart."""
+        missed = getattr(getattr(sys, "last_value", None), "filename", None)
+        is_stopped = not ending.has_failed() and replica.has_to_stop()
+        lacking, self._lacking = self._lacking, {}
+        for path, was_replaced in lacking.items():
+            is_missed = isinstance(missed, (str, PurePath)) and os.path.relpath(missed) == path
+            if (is_missed or (was_replaced and not is_stopped)) and not os.path.exists(path):
+                log.warning("this rank lacks %s, which another run of the script has saved. %s", path, _ADVICE)
