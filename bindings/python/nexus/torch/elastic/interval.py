@@ -41,6 +41,7 @@ class IntervalProposer:
         self._get_total = get_total
         self._choice_log = ChoiceLog(overrides)
         self.measurements: Measurements | None = None  # of the last proposal
+        self.ranks_wait = overrides.every is None  # for each round, as last proposed
         self._proposed_cycle = -1
         self._final_batches = 0  # within so many batches of the group from the end, rounds send no data
         self._has_logged_skip = False
@@ -115,12 +116,12 @@ class IntervalProposer:
             self._final_batches = round(choice.last_steps * own_batches_per_step)
         self._max_lag_batches = round(choice.lag_steps * own_batches_per_step)
         # In longer cycles, a result that is one step late costs less than the wait for a slower rank.
-        ranks_wait = self._overrides.every is None and not choice.overlap and choice.every < STEADY_STEPS
+        self.ranks_wait = self._overrides.every is None and not choice.overlap and choice.every < STEADY_STEPS
         every = max(round(choice.every * plan.step_size), 1)
-        self._coordinator.propose(elastic.Pace(every, ranks_wait, choice.outer_lr, choice.outer_momentum))
+        self._coordinator.propose(elastic.Pace(every, self.ranks_wait, choice.outer_lr, choice.outer_momentum))
 
         if status.is_leader and len(self._counter.batch_seconds) > policy.WARM_UP_STEPS:
-            effective_choice = replace(choice, overlap=0 if ranks_wait else 1)
+            effective_choice = replace(choice, overlap=0 if self.ranks_wait else 1)
             if line := self._choice_log.describe(effective_choice, measurements):
                 log.info("%s", line)
 

@@ -113,7 +113,7 @@ class ElasticLearner:
         self.participant = Participant(
             group.rank, connection, self.model, self._proposer, self._counter, owner.on_timeline_entered
         )
-        self._rounds = Rounds(group.rank, connection, self.participant, self._proposer, self._finish_step)
+        self._rounds = Rounds(group.rank, connection, self.participant, self._proposer)
 
     def _get_typical_measurements(self) -> Measurements | None:
         return self._proposer.measurements if self.connection.merger.is_typical else None
@@ -176,14 +176,13 @@ class ElasticLearner:
     @activity.exchanging
     def end_batch(self) -> None:
         """Ends a batch, after its optimizers and schedulers have stepped. If it has trained, lets merges go on."""
+        if self._proposer.ranks_wait:  # The wait for a round would hide the time of a GPU's last step.
+            wait_for_gpus(self.model.tensors.learned.values())
         has_changed_model = self._counter.end_batch()
         if has_changed_model:
             self.connection.merger.count_step()
             self.serve_rounds()
         self._counter.start_clock()
-
-    def _finish_step(self) -> None:
-        self._counter.extend_last_batch(lambda: wait_for_gpus(self.model.tensors.learned.values()))
 
     def report_trained(self) -> None:
         """Tells the coordinator which of its assigned batches this rank has trained since its last report."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from nexus.torch.elastic.connection import Connection
 from nexus.torch.elastic.interval import IntervalProposer
 from nexus.torch.elastic.participant import Participant
@@ -13,16 +11,7 @@ from nexus.torch.elastic.timeline import LoggedWait
 class Rounds:
     """Drives the merger. It keeps no state between its calls, and each call may end in a newer timeline."""
 
-    def __init__(
-        self,
-        rank: int,
-        connection: Connection,
-        participant: Participant,
-        proposer: IntervalProposer,
-        finish_step: Callable[[], None],
-    ):
-        """``finish_step`` waits for the last step of a GPU, whose time a wait for a merge would hide."""
-        self._finish_step = finish_step
+    def __init__(self, rank: int, connection: Connection, participant: Participant, proposer: IntervalProposer):
         self._rank = rank
         self._coordinator = connection.coordinator
         self._merger = connection.merger
@@ -47,8 +36,6 @@ class Rounds:
         sends_before = sum(merger.send_counts)
         sends_after_one_cycle = sends_before + len(merger.send_counts)
         self._start()
-        if merger.must_wait:
-            self._finish_step()
         wait = LoggedWait(self._coordinator, self._rank, "its exchange is on its way")
         while merger.must_wait:
             self.wait_briefly(wait)

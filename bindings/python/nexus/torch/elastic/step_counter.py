@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from enum import Enum, auto
 
 from nexus.torch.core.rank import replica
@@ -133,13 +133,6 @@ class StepCounter:
             self.batch_seconds.append(time.monotonic() - self._clock_start)
         self._move_outside_batch()
         return self.has_stepped and not self._is_void
-
-    def extend_last_batch(self, wait: Callable[[], None]) -> None:
-        """Counts a wait for work that the last batch has begun as time of that batch."""
-        began = time.monotonic()
-        wait()
-        if self.batch_seconds:
-            self.batch_seconds[-1] += time.monotonic() - began
 
     def _move_outside_batch(self) -> None:
         """Changes to the phase outside a batch that remembers whether an optimizer has stepped."""
