@@ -772,7 +772,11 @@ participant_status_t participant_status (participant_t *self)
     stint->progress = most_of (stint->progress, estimate_progress (self));
     status.seed = counters->seed;
     status.cycle = counters->opened / counters->fragments;
-    status.passes = counters->passes;
+    /*  A large note comes later than the counters. With the former note, the program would offer
+        the next pass, and so undo the end of its stream. */
+    if (stint->awaited_note <= self->position.opening.begun)
+        stint->shown_passes = counters->passes;
+    status.passes = stint->shown_passes;
     status.begun = self->position.opening.begun;
     status.progress = stint->progress;
     status.base_progress = update_base_progress (self);
@@ -987,6 +991,7 @@ static void take_orders (participant_t *self, const rank_directive_t *directive)
     for (size_t i = 0; i < stint->classes.count; i++)
         stint->classes.items[i] = directive->classes.items[i];
     stint->rank_0_ended_at = directive->ended_at;
+    stint->awaited_note = directive->position.opening.batches ? 0 : directive->position.opening.begun;
     if (directive->is_closed)
         stint->closed = most_of (stint->closed, directive->position.counters.closing);
     holdings_confirm (&stint->holdings, directive->sequence);

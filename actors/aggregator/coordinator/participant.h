@@ -38,6 +38,8 @@ typedef struct {
     uint64_t progress; /* the highest that the program has seen */
     uint64_t base_progress; /* the part of it that the base surely has */
     merged_work_t awaited, requested; /* the oldest that the base lacks; that of its last request */
+    uint64_t awaited_note;  /* the coordinator's newest pass, if that has no leases */
+    uint64_t shown_passes;  /* the ended passes that the program has seen */
     uint64_t stray_steps;   /* without a lease, since the last pass has ended */
     uint64_t late_batches;  /* in its late pushes to a closing cycle */
     uint64_t ended_at;      /* as in its reports */
