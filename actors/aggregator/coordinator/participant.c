@@ -55,8 +55,10 @@ static uint64_t count_merged (const participant_t *self)
 static merged_work_t find_merged_work (const participant_t *self)
 {
     const group_counters_t *counters = &self->position.counters;
-    /*  A push that is late for a sealed cycle does not count as merged. */
-    const uint64_t late = position_is_sealed (&self->position) ? 0 : counters->late;
+    /*  A push that is late for a sealed cycle does not count as merged. Without the note of an open
+        pass, the position looks sealed. */
+    const bool is_open = self->stint.awaited_note > counters->passes;
+    const uint64_t late = position_is_sealed (&self->position) && !is_open ? 0 : counters->late;
     return (merged_work_t){count_merged (self), counters->opened, late};
 }
 
