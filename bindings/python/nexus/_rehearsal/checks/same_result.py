@@ -95,6 +95,8 @@ def _pair_steps(calm: Trial, trial: Trial) -> Iterator[_Pair]:
         for process in trial.list_attempts(wanted.rank):
             first = _find_first_step(process, wanted, done) if process.attempt else 0
             for index, (step, other) in enumerate(zip(process.steps, wanted.steps[first:]), first):
+                if process.attempt and index == first and len(step.batches) < len(other.batches):
+                    continue  # the gradients of its other batches are restored
                 yield _Pair(index + 1, wanted.rank, step, other)
             done = first + len(process.steps)
 

@@ -104,6 +104,9 @@ class Recorder:
         self._unscaled_loss = _read_number(loss)
 
     def note_backward(self, tensors: Any) -> None:
+        if self._is_void():  # a restarted loop that accumulates gradients may repeat batches within its first step
+            self._batch = self._unscaled_loss = None
+            return
         loss = _read_number(tensors) if self._unscaled_loss is None else self._unscaled_loss
         if loss is not None:
             self._losses.append(loss)
