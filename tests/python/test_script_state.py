@@ -223,6 +223,21 @@ def test_a_tensor_returns_to_its_device():
     assert memory[0].device.type == "meta"
 
 
+def test_objects_in_a_list_stay_those_that_the_script_knows(restart):
+    def script(model, trains, begin, there):
+        stopper = Stopper()
+        stopper.owner, stopper.weights = Stopper(), None
+        callbacks, owner = [stopper], stopper.owner
+        begin()
+        if trains:
+            stopper(2.0)
+            stopper.weights = [parameter.detach().numpy().copy() for parameter in model.parameters()]
+        there()
+        return callbacks[0] is stopper, stopper.owner is owner, stopper.best, len(stopper.weights)
+
+    assert restart(script) == ((True, True, 2.0, 4),) * 2
+
+
 def test_a_saved_state_makes_no_object_of_a_library(caplog):
     variables, value = ScriptVariables([]), None
     variables.record_initial()
@@ -280,8 +295,29 @@ def by_list(run):
     return epoch
 
 
+def by_dict_of_lists(run):
+    history = defaultdict(list)
+    for epoch in range(20):
+        loss = run(epoch)
+        history["test"].append(loss)
+        if epoch - numpy.argmin(history["test"]) >= 3:
+            break
+    return epoch
+
+
+def by_new_dict(run):
+    best = {"loss": float("inf")}
+    for epoch in range(20):
+        loss = run(epoch)
+        if loss < best["loss"]:
+            best = {"loss": loss, "epoch": epoch}
+        elif epoch - best["epoch"] >= 3:
+            break
+    return epoch
+
+
 @pytest.mark.parametrize("target", [4, 7, 9])
-@pytest.mark.parametrize("script", [by_class, by_best_epoch, by_countdown, by_list])
+@pytest.mark.parametrize("script", [by_class, by_best_epoch, by_countdown, by_list, by_dict_of_lists, by_new_dict])
 def test_epochs_that_run_again_use_up_no_patience(script, target):
     def train(saved):
         variables = ScriptVariables([])
@@ -401,7 +437,7 @@ def save_in_epochs(folder, monkeypatch, epochs_by_path):
 
 def test_only_the_files_of_a_best_model_come_back(tmp_path, monkeypatch, caplog):
     best = (0, 1, 2, 5)
-    epochs = {"best.pt": range(6), "top/model.pt": best, "top/config.json": best, "log.txt": best}
+    epochs = {"best.pt": range(6), "top/model.pt": best, "config.json": best, "log.txt": (0, 2, 5)}
     others = {"last.pt": range(8), "third.pt": range(0, 8, 3), "epoch-4.pt": (4,)}
     saved = save_in_epochs(tmp_path / "first", monkeypatch, {**epochs, **others})
     (folder := tmp_path / "second").mkdir()
@@ -411,7 +447,7 @@ def test_only_the_files_of_a_best_model_come_back(tmp_path, monkeypatch, caplog)
     monkeypatch.setattr(best_files.ending, "call_at_any_exit", at_exit.append)
     best_files.BestFiles(lambda: 100).write(saved)
     found = {str(path): path.read_text()[0] for path in Path().rglob("*.*")}
-    assert found == dict.fromkeys(("best.pt", "top/model.pt", "top/config.json"), "5")
+    assert found == dict.fromkeys(("best.pt", "top/model.pt", "config.json"), "5")
 
     Path("last.pt").touch()
     monkeypatch.setattr(sys, "last_value", FileNotFoundError(2, "missing", "epoch-4.pt"), raising=False)

@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path, PurePath
 from typing import Any
 
@@ -34,14 +34,20 @@ _ADVICE = "Keep the best weights in a variable, as in best = copy.deepcopy(model
 
 @dataclass
 class _Saves:
-    """The epochs in which the script has saved a file. ``interval`` is 0 until it has replaced the file."""
+    """The epochs in which the script has saved a file. Equal values mean that it has saved the files together.
+
+    ``interval`` is 0 until it has replaced the file.
+    """
 
     last_epoch: int
     interval: int = 0
     is_regular: bool = True
+    is_model: bool = field(default=False, compare=False)
+    digest: int = 0  # Of the earlier epochs.
 
     def add(self, epoch: int) -> None:
         self.is_regular &= self.interval in (0, epoch - self.last_epoch)
+        self.digest = hash((self.digest, self.last_epoch))
         self.interval, self.last_epoch = epoch - self.last_epoch, epoch
 
     def is_irregular(self, epoch: int) -> bool:
@@ -56,14 +62,18 @@ def _write(path: Path, content: torch.Tensor) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     data = bytearray(len(content))
     loading.copy(torch.frombuffer(data, dtype=torch.uint8), content)
-    unfinished = path.with_name(f".{path.name}.new")
-    unfinished.write_bytes(data)
-    unfinished.replace(path)
+    path.write_bytes(data)  # In place, because the script may have it open.
 
 
 def list_kept(saved: SavedObjects | None) -> set[str]:
     """Returns the paths of the files that come back with these variables."""
     return {key.removeprefix(PREFIX) for key in saved.copies if key.startswith(PREFIX)} if saved else set()
+
+
+def list_replaced(saved: SavedObjects | None) -> set[str]:
+    """Returns the files that get another content anyway: they are kept, or the script keeps replacing them."""
+    files = (saved.files if saved else None) or {}
+    return list_kept(saved) | {path for path, is_replaced in files.items() if is_replaced}
 
 
 class BestFiles:
@@ -75,7 +85,6 @@ class BestFiles:
         self._present: set[File] | None = None
         self._next_search = 0.0
         self._saves: dict[str, _Saves] = {}
-        self._companions: dict[str, list[str]] = {}  # Small files that a folder has got together with a model file.
         self._contents: dict[str, tuple[tuple[int, int], torch.Tensor]] = {}  # With the file's time and size.
         self._lacking: dict[str, bool] = {}  # Of an earlier attempt, and whether it has replaced the file.
         self._has_warned = False
@@ -93,15 +102,13 @@ class BestFiles:
         before, self._present = self._present, list_files()
         sizes = {os.path.relpath(file.path): file.size for file in self._present - before}
         model_bytes = self._count_parameters() if sizes else 0
-        for path in (path for path, size in sizes.items() if size >= model_bytes):
+        for path, size in sizes.items():
             self._lacking.pop(path, None)
             if path in self._saves:
                 self._saves[path].add(self._epoch)
             else:
                 self._saves[path] = _Saves(self._epoch)
-            folder = os.path.dirname(path)
-            small = (other for other, size in sizes.items() if 0 < size < model_bytes)
-            self._companions[path] = [other for other in small if folder and os.path.dirname(other) == folder]
+            self._saves[path].is_model = size >= model_bytes
         if (seconds := time.monotonic() - began) > _QUICK_SEARCH_S:
             self._next_search = began + seconds / _SEARCH_SHARE
 
@@ -124,13 +131,14 @@ class BestFiles:
             log.warning("a resumed job would lack %s: Nexus keeps %d MiB of files. %s", path, BYTES_MAX >> 20, _ADVICE)
 
     def add_to(self, saved: SavedObjects) -> None:
-        """Adds the files with a best model, and the names of the other model files."""
-        kept = [path for path, saves in self._saves.items() if saves.is_irregular(self._epoch)]
-        companions = [other for path in kept for other in self._companions.get(path, ())]
-        for path, content in self._read_contents(list(dict.fromkeys(kept + companions)), BYTES_MAX):
+        """Adds the files with a best model and those saved together with them, and the names of all model files."""
+        models = {path: saves for path, saves in self._saves.items() if saves.is_model}
+        best = [saves for saves in models.values() if saves.is_irregular(self._epoch)]
+        kept = [path for path, saves in self._saves.items() if saves in best] if best else []
+        for path, content in self._read_contents(kept, BYTES_MAX):
             saved.values[PREFIX + path] = "file", content
-            saved.copies += [PREFIX + path] * (path in kept)
-        names = {**self._lacking, **{path: saves.interval > 0 for path, saves in self._saves.items()}}
+            saved.copies.append(PREFIX + path)
+        names = {**self._lacking, **{path: saves.interval > 0 for path, saves in models.items()}}
         saved.files = dict(sorted(names.items(), key=lambda item: item[1])[-_NAMES_MAX:]) or None
 
     def write(self, saved: SavedObjects) -> set[str]:
@@ -141,12 +149,9 @@ class BestFiles:
         for key, content in contents.items():
             path = key.removeprefix(PREFIX)
             is_inside = not PurePath(path).is_absolute() and ".." not in PurePath(path).parts
-            if is_inside and (key in saved.copies or not os.path.exists(path)):  # A companion may be an open log.
+            if is_inside:
                 _write(Path(path), content)
-        for path in list_kept(saved):
-            self._saves[path] = _Saves(self._epoch, interval=1, is_regular=False)
-            siblings = (key.removeprefix(PREFIX) for key in contents if key not in saved.copies)
-            self._companions[path] = [one for one in siblings if os.path.dirname(one) == os.path.dirname(path)]
+                self._saves[path] = _Saves(self._epoch, 1, False, is_model=len(content) >= self._count_parameters())
         if saved.files:
             self._lacking = {path: replaces for path, replaces in saved.files.items() if not os.path.exists(path)}
             self.begin()

@@ -9,7 +9,7 @@ import builtins
 import functools
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import torch
@@ -46,7 +46,7 @@ class Encoder:
 
     Attributes:
         size: About the bytes of the result.
-        tensors: Those in the result.
+        sizes: The numbers of elements of its tensors and arrays.
         is_whole: Nothing is left out.
         has_unknown: Something is left out that Nexus does not save in another way.
         has_graph: A tensor is part of a graph of autograd.
@@ -60,7 +60,7 @@ class Encoder:
         self._ancestors: set[int] = set()
         self._parts = 0
         self.size = 0
-        self.tensors: list[torch.Tensor] = []
+        self.sizes: Counter[int] = Counter()
         self.is_whole = True
         self.has_unknown = False
         self.has_graph = False
@@ -103,8 +103,9 @@ class Encoder:
         self.has_graph |= tensor.grad_fn is not None
         is_initial = self._is_initial(tensor)
         saved = tensor.detach() if tensor.requires_grad else tensor
-        self.tensors.append(saved.clone() if size <= _COPIED_BYTES_MAX and not is_initial else saved)
-        return "tensor", self.tensors[-1], tensor.device.type, is_initial
+        self.sizes[tensor.numel()] += 1
+        is_copied = size <= _COPIED_BYTES_MAX and not is_initial
+        return "tensor", saved.clone() if is_copied else saved, tensor.device.type, is_initial
 
     def _encode_array(self, array: Any) -> Any:
         if not array.shape:
@@ -112,6 +113,7 @@ class Encoder:
         if not (array.dtype.kind in "bif" or array.dtype == "uint8") or array.itemsize > 8:
             return self._leave_out()
         self._count(array.nbytes)
+        self.sizes[array.size] += 1
         return "array", array, self._is_initial(array)
 
     def _encode_holder(self, value: Any) -> Any:
@@ -134,6 +136,23 @@ class Encoder:
         if callable(value) or isinstance(value, (torch.device, torch.dtype)):
             return LEFT_OUT  # It has no state.
         return self._leave_out()
+
+
+def is_new_dict(encoded: Any) -> bool:
+    """Returns whether an encoded value is a dict that the training has made."""
+    return isinstance(encoded, tuple) and encoded[0] == "dict" and not encoded[4]
+
+
+def pair_lists(present: Any, encoded: Any) -> Iterator[tuple[list[Any], list[Any]]]:
+    """Yields each list in a value, its dicts and its objects, with the encoded items at the same place."""
+    tag, contents, *_ = encoded if isinstance(encoded, tuple) and len(encoded) > 1 else (None, None)
+    if tag == "items" and type(present) is list:
+        yield present, contents
+    elif (tag == "dict" and isinstance(present, dict)) or (tag == "object" and is_plain_object(present)):
+        holder, pairs = (present, contents) if tag == "dict" else (vars(present), contents.items())
+        for key, item in pairs:
+            if type(key) is str:
+                yield from pair_lists(holder.get(key), item)
 
 
 def _find_class(class_name: tuple[str, str], present: Any) -> Any:

@@ -80,11 +80,11 @@ class FileGuard:
         if self._files_before is None:
             self._files_before = list_files()
 
-    def release(self, restored: Collection[str] = ()) -> list[str]:
+    def release(self, replaced: Collection[str] = ()) -> list[str]:
         """Lets the script replace files again. Warns of those that it has written since ``track_writes``.
 
         Args:
-            restored: The files that will get their saved content, and need no warning.
+            replaced: The files that will get another content, and need no warning.
 
         Returns:
             The files that it has written while the guard was active.
@@ -93,9 +93,7 @@ class FileGuard:
             torch.save = self._original_save
         if self._files_before is not None:
             self._written_paths.update(file.path for file in list_files() - self._files_before)
-            folders = {os.path.dirname(path) for path in restored} - {""}
-            paths = set(map(os.path.relpath, self._written_paths)).difference(restored)
-            _warn_of_written(sorted(path for path in paths if os.path.dirname(path) not in folders))
+            _warn_of_written(sorted({os.path.relpath(path) for path in self._written_paths}.difference(replaced)))
         written = self._written_paths
         self._written_paths = set()
         self._original_save = None

@@ -127,8 +127,7 @@ class ScriptObjects:
     def was_none(self, key: str) -> bool:
         return key in self._initial and self._initial[key].probe.checksum == ValueProbe(None, set()).checksum
 
-    def _is_model_copy(self, tensors: Sequence[torch.Tensor]) -> bool:
-        sizes = Counter(tensor.numel() for tensor in tensors)
+    def _is_model_copy(self, sizes: Counter[int]) -> bool:
         for model in self._models:
             trained = Counter(parameter.numel() for parameter in model.parameters() if parameter.requires_grad)
             if trained and not trained - sizes:
@@ -141,7 +140,7 @@ class ScriptObjects:
 
     def _encode(self, value: Any, initial: _Initial | None, saved_ids: set[int], bytes_max: int) -> tuple[Any, Encoder]:
         def is_initial(part: Any) -> bool:
-            return initial is not None and initial.probe.tensors.get(id(part), initial.get_value)() is part
+            return initial is not None and initial.probe.parts.get(id(part), initial.get_value)() is part
 
         encoder = Encoder(lambda part: identify(part) in saved_ids or self._is_found(part), is_initial, bytes_max)
         return encoder.encode(value), encoder
@@ -180,7 +179,7 @@ class ScriptObjects:
             except (UnusableError, RuntimeError):  # It is too large, or the output of a CUDA graph that has run again.
                 self.unsaved.update([key] * is_declared)
                 continue
-            is_copy = self._is_model_copy(encoder.tensors)
+            is_copy = self._is_model_copy(encoder.sizes)
             is_result = not encoder.is_whole or encoder.has_graph or (not is_copy and encoder.size > new_bytes_max)
             if is_result and not is_declared:
                 continue

@@ -123,7 +123,7 @@ def checksum_text(value: Any) -> int:
     return zlib.crc32(repr(value).encode())
 
 
-def _summarize(value: Any) -> Any:
+def summarize(value: Any) -> Any:
     """Returns a short value that is the same in each process for the same content, or None. It reads no tensor."""
     cls = type(value)
     if cls in PLAIN_TYPES or cls is itertools.count:
@@ -156,21 +156,21 @@ class ValueProbe:
     Attributes:
         samples: Some elements of its tensors.
         checksum: Of its content. It is the same in each process.
-        tensors: Weak references to its tensors, by their ``id``.
+        parts: Weak references to its tensors and plain objects, by their ``id``.
     """
 
     def __init__(self, value: Any, skipped_ids: set[int]):
         """Summarizes a value, without the objects for which ``identify`` gives one of ``skipped_ids``."""
         self.samples = b""
         self.checksum = 0
-        self.tensors: dict[int, Callable[[], Any]] = {}
+        self.parts: dict[int, Callable[[], Any]] = {}
         self._writes: list[tuple[int, int]] = []
         with suppress(Exception):  # A script may have any object, and another thread may change it.
             parts = list(itertools.islice(walk(value, skipped_ids), PARTS_MAX))
             tensors = [part for part in parts if issubclass(type(part), torch.Tensor)]
-            self.tensors = {id(tensor): refer_to(tensor) for tensor in tensors}
+            self.parts = {id(part): refer_to(part) for part in (*tensors, *filter(is_plain_object, parts))}
             self._writes = [(identify(tensor), count_writes(tensor)) for tensor in tensors]
-            self.checksum = checksum_text(list(map(_summarize, parts)))
+            self.checksum = checksum_text(list(map(summarize, parts)))
             self.samples = sample_tensors(tensor for tensor in tensors if tensor.grad_fn is None)
             self.checksum = zlib.crc32(self.samples, self.checksum)
 

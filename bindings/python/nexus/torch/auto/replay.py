@@ -16,10 +16,10 @@ from typing import Any
 
 import torch
 
-from nexus.torch.auto.best_files import list_kept
+from nexus.torch.auto.best_files import list_kept, list_replaced
 from nexus.torch.auto.files import FileGuard
 from nexus.torch.auto.objects import count_trained
-from nexus.torch.auto.probe import sample_tensors
+from nexus.torch.auto.probe import is_numpy, sample_tensors, summarize
 from nexus.torch.auto.rewind import Rewind
 from nexus.torch.auto.scopes import format_names
 from nexus.torch.auto.variables import ScriptVariables, keep_changed
@@ -33,7 +33,9 @@ _NEW_BYTES_MAX = 1 << 10
 
 
 def _checksum(value: Any) -> int:
-    return zlib.crc32(sample_tensors(leaf for leaf in flatten(value) if isinstance(leaf, torch.Tensor)))
+    leaves = flatten(value)
+    arrays = b"".join(map(summarize, filter(is_numpy, leaves)))
+    return zlib.crc32(arrays + sample_tensors(leaf for leaf in leaves if isinstance(leaf, torch.Tensor)))
 
 
 def _list_large(saved: SavedVariables) -> dict[str, Any]:
@@ -108,11 +110,13 @@ class ReplayGuard:
         return replace(self._large, sums=steady) if sums else None
 
     def end_replayed_epoch(self, saved: SavedVariables | None, epochs: int) -> None:
-        """A script that has its earlier files gets the group's best loss. Any other one saves the newest model."""
+        """The script gets the group's best loss, unless it will lack a model file. Then it saves the newest model."""
         self.files.track_writes()
         has_files = self._has_earlier_files()
         if saved:
-            self.rewind.end_epoch(saved, epochs, keeps_best=has_files)
+            objects = saved.objects
+            gets_files = objects is not None and list_kept(objects).issuperset(objects.files or ())
+            self.rewind.end_epoch(saved, epochs, keeps_best=has_files or gets_files)
 
     def restore_caught_up(self, saved: SavedVariables, stateful_objects: Sequence[Any]) -> None:
         """Gives a late script the other ranks' variables when it reaches them.
@@ -181,7 +185,7 @@ class ReplayGuard:
 
     def end(self, saved: SavedVariables | None = None) -> None:
         """Lets a late script replace files again once it has reached the others, who have these variables."""
-        written = self.files.release(list_kept(saved.objects if saved else None))
+        written = self.files.release(list_replaced(saved.objects if saved else None))
         sizes = [os.path.getsize(path) for path in written if os.path.isfile(path)]
         self._has_saved_model = any(size >= count_trained(self._models) for size in sizes)
         self.rewind.end()

@@ -9,10 +9,11 @@ from __future__ import annotations
 from typing import Any
 
 from nexus.torch.auto import frames, program
+from nexus.torch.auto.encoding import is_new_dict, pair_lists
 from nexus.torch.auto.scopes import strip_scope
 from nexus.torch.auto.variables import ScriptVariables, Values
 from nexus.torch.core.rank import Refusal, activity
-from nexus.torch.core.state import SavedVariables
+from nexus.torch.core.state import SavedObjects, SavedVariables
 
 _ENDED_EARLY = (
     "the script has ended after {} of the epochs that it runs again, before it has reached the place of the "
@@ -22,13 +23,21 @@ _ENDED_EARLY = (
 )
 
 
+def _write_first_items(present: Any, encoded: Any) -> None:
+    """Gives the lists of floats in a value the first items of their saved form."""
+    for items, saved_items in pair_lists(present, encoded):
+        first_items = saved_items[: len(items)]
+        if len(first_items) == len(items) and all(type(item) is float for item in first_items):
+            items[:] = first_items
+
+
 class Rewind:
     """Sets the variables that the code between two epochs reads, before that code runs."""
 
     def __init__(self, variables: ScriptVariables):
         self._variables = variables
         self._before_epoch: Values = {}
-        self._lengths: dict[str, int] = {}  # Of the lists, before the epoch.
+        self._dicts_before_epoch: Values = {}
         self._assigned: Values = {}  # The integers of the last call of ``end_epoch``.
         self._counting: set[str] = set()  # The integers that the script has changed between two epochs.
         self._epochs = 0
@@ -37,7 +46,7 @@ class Rewind:
     @activity.exchanging
     def begin_epoch(self) -> None:
         self._before_epoch = self._variables.read()
-        self._lengths = self._variables.measure_lists()
+        self._dicts_before_epoch = self._variables.list_dicts()
         self._counting.update(key for key, value in self._assigned.items() if self._has_changed(key, value))
 
     def _has_changed(self, key: str, assigned: int) -> bool:
@@ -84,8 +93,16 @@ class Rewind:
         visible = {**initial, **present}  # An object may have an initial value through its class.
         self._variables.assign(saved, {key: value for key, value in numbers.items() if value is not visible.get(key)})
         self._assigned = {key: value for key, value in numbers.items() if type(value) is int}
-        if keeps_best:
-            self._variables.write_first_items(saved, self._lengths)
+        if keeps_best and saved.objects:
+            self._set_holders(saved.objects)
+
+    def _set_holders(self, saved: SavedObjects) -> None:
+        """Sets the histories of losses, and the dicts that the script replaces, as in ``best = {"loss": loss}``."""
+        for key, present in self._variables.list_values(saved.values).items():
+            _write_first_items(present, saved.values[key])
+        idle = [key for key, now in self._variables.list_dicts().items() if now == self._dicts_before_epoch.get(key)]
+        replaced = {key: saved.values[key] for key in idle if is_new_dict(saved.values.get(key))}
+        self._variables.objects.write(SavedObjects(saved.rank, replaced))
 
     def count_kept_epoch(self) -> None:
         """Counts an epoch after which the script sees what it saw the first time. It may well end there."""

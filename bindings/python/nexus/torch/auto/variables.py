@@ -22,6 +22,7 @@ from nexus.torch.auto.scopes import Scopes, format_names, is_nested, strip_scope
 from nexus.torch.core.model import sample_weights, shards
 from nexus.torch.core.rank import RESUMED, log
 from nexus.torch.core.state import REMEDY, SavedObjects, SavedVariables, loading
+from nexus.torch.core.state.named_state import PLAIN_TYPES
 
 #: Variables of the script, by their key.
 Values = dict[str, Any]
@@ -320,24 +321,18 @@ class ScriptVariables:
             key: self._initial_numbers.get(key) for key in keys if key in self._initial_numbers or self.was_none(key)
         }
 
-    def measure_lists(self) -> dict[str, int]:
-        """Returns the length of each variable that is a list."""
+    def list_values(self, keys: Iterable[str]) -> Values:
+        """Returns the present values of these variables."""
+        return {key: variables.get(strip_scope(key)) for key, variables in self._scopes.find(keys)}
+
+    def list_dicts(self) -> Values:
+        """Returns a copy of each variable that is a small dict of plain values."""
         return {
-            f"{scope}:{name}": len(value)
+            f"{scope}:{name}": dict(value)
             for scope, variables in self._scopes.walk()
             for name, value in list(variables.items())
-            if type(value) is list
+            if type(value) is dict and len(value) < 64 and all(type(item) in PLAIN_TYPES for item in value.values())
         }
-
-    def write_first_items(self, saved: SavedVariables, lengths: dict[str, int]) -> None:
-        """Gives the lists of numbers that still have these lengths the first items of their saved values."""
-        values = saved.objects.values if saved.objects else {}
-        for key, variables in self._scopes.find(values.keys() & lengths.keys()):
-            present, encoded = variables.get(strip_scope(key)), values[key]
-            if type(present) is list and len(present) == lengths[key] and encoded and encoded[0] == "items":
-                items = encoded[1][: len(present)]
-                if len(items) == len(present) and all(type(item) is float for item in items):
-                    present[:] = items
 
     def log_restored(self) -> None:
         """Logs which variables the last call of ``write`` has restored, and which it has left to the process."""
