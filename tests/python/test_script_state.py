@@ -305,6 +305,16 @@ def by_dict_of_lists(run):
     return epoch
 
 
+def by_window(run):
+    window = deque(maxlen=4)
+    for epoch in range(20):
+        loss = run(epoch)
+        window.append(loss)
+        if len(window) == 4 and min(window) == window[0]:
+            break
+    return epoch
+
+
 def by_new_dict(run):
     best = {"loss": float("inf")}
     for epoch in range(20):
@@ -316,8 +326,11 @@ def by_new_dict(run):
     return epoch
 
 
-@pytest.mark.parametrize("target", [4, 7, 9])
-@pytest.mark.parametrize("script", [by_class, by_best_epoch, by_countdown, by_list, by_dict_of_lists, by_new_dict])
+SCRIPTS = by_class, by_best_epoch, by_countdown, by_list, by_dict_of_lists, by_new_dict
+
+
+# A window has lost the earlier losses. Saved one epoch before its end, it ends the script, and the last guard holds.
+@pytest.mark.parametrize("script, target", [*itertools.product(SCRIPTS, (4, 7, 9)), (by_window, 4), (by_window, 7)])
 def test_epochs_that_run_again_use_up_no_patience(script, target):
     def train(saved):
         variables = ScriptVariables([])
@@ -453,6 +466,15 @@ def test_only_the_files_of_a_best_model_come_back(tmp_path, monkeypatch, caplog)
     monkeypatch.setattr(sys, "last_value", FileNotFoundError(2, "missing", "epoch-4.pt"), raising=False)
     at_exit[0]()
     assert sorted(re.findall(r"this rank lacks (\S+),", caplog.text)) == ["epoch-4.pt", "third.pt"]
+
+
+def test_a_script_with_a_new_folder_is_told_where_its_best_model_is(tmp_path, monkeypatch, caplog):
+    saved, at_exit = save_in_epochs(tmp_path / "first", monkeypatch, {"run-1/best.pt": (0, 1)}), []
+    monkeypatch.setattr(best_files.ending, "call_at_any_exit", at_exit.append)
+    best_files.BestFiles(lambda: 100).write(saved)
+    monkeypatch.setattr(sys, "last_value", FileNotFoundError(2, "missing", "run-2/best.pt"), raising=False)
+    at_exit[0]()
+    assert "the best model is in run-1/best.pt" in caplog.text
 
 
 def test_a_file_beyond_the_limit_is_named_when_it_is_saved(tmp_path, monkeypatch, caplog):

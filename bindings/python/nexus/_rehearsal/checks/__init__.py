@@ -31,5 +31,7 @@ def compare(name: str, comparison: Comparison) -> Finding:
     finding = WITH_BASELINE[name](comparison)
     if finding.result == FAILED and name in _NEED_SAME_LENGTH and comparison.may_have_stopped_elsewhere:
         advice = f"If it has no early stopping: {finding.advice}" if finding.advice else ""
-        return not_judged(f"{finding.text}. The script may have stopped early at another place", advice)
+        return not_judged(
+            f"{finding.text.partition(': ')[0]}. The script may have stopped early at another place", advice
+        )
     return finding

@@ -47,7 +47,7 @@ def check_final_weights(comparison: Comparison) -> Finding:
     trial = comparison.trial
     wanted, found = _find_tested_step(comparison.calm), _find_tested_step(trial)
     if wanted is None:
-        return not_judged("the script ends with weights that it has not tested during the training")
+        return not_judged("the rehearsal has seen no test of the weights with which the script ends")
     without = f"Without the fault, it loads the weights that it has tested after step {wanted}"
     if found is None:
         return failed(f"the script ends with weights that it has not tested in the training. {without}", _KEEP_THE_BEST)

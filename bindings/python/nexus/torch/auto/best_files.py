@@ -87,6 +87,7 @@ class BestFiles:
         self._saves: dict[str, _Saves] = {}
         self._contents: dict[str, tuple[tuple[int, int], torch.Tensor]] = {}  # With the file's time and size.
         self._lacking: dict[str, bool] = {}  # Of an earlier attempt, and whether it has replaced the file.
+        self._restored: set[str] = set()
         self._has_warned = False
 
     def begin(self) -> None:
@@ -153,6 +154,7 @@ class BestFiles:
                 _write(Path(path), content)
                 self._saves[path] = _Saves(self._epoch, 1, False, is_model=len(content) >= self._count_parameters())
         if saved.files:
+            self._restored = list_kept(saved)
             self._lacking = {path: replaces for path, replaces in saved.files.items() if not os.path.exists(path)}
             self.begin()
             ending.call_at_any_exit(self._warn_of_lacking)
@@ -161,6 +163,10 @@ class BestFiles:
     def _warn_of_lacking(self) -> None:
         """Warns at the exit of a file that the script has missed, or has kept replacing only before its restart."""
         missed = getattr(getattr(sys, "last_value", None), "filename", None)
+        for path in self._restored if isinstance(missed, (str, PurePath)) else ():
+            if PurePath(path).name == PurePath(str(missed)).name:
+                log.warning("the best model is in %s. Give the script's folder a name that each start repeats", path)
+        self._restored = set()
         is_stopped = not ending.has_failed() and replica.has_to_stop()
         lacking, self._lacking = self._lacking, {}
         for path, was_replaced in lacking.items():

@@ -143,10 +143,10 @@ def is_new_dict(encoded: Any) -> bool:
     return isinstance(encoded, tuple) and encoded[0] == "dict" and not encoded[4]
 
 
-def pair_lists(present: Any, encoded: Any) -> Iterator[tuple[list[Any], list[Any]]]:
-    """Yields each list in a value, its dicts and its objects, with the encoded items at the same place."""
+def pair_lists(present: Any, encoded: Any) -> Iterator[tuple[Any, list[Any]]]:
+    """Yields each list and deque in a value, its dicts and its objects, with the encoded items at the same place."""
     tag, contents, *_ = encoded if isinstance(encoded, tuple) and len(encoded) > 1 else (None, None)
-    if tag == "items" and type(present) is list:
+    if tag == "items" and type(present) in (list, deque):
         yield present, contents
     elif (tag == "dict" and isinstance(present, dict)) or (tag == "object" and is_plain_object(present)):
         holder, pairs = (present, contents) if tag == "dict" else (vars(present), contents.items())

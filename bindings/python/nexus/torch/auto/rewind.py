@@ -12,7 +12,7 @@ from nexus.torch.auto import frames, program
 from nexus.torch.auto.encoding import is_new_dict, pair_lists
 from nexus.torch.auto.scopes import strip_scope
 from nexus.torch.auto.variables import ScriptVariables, Values
-from nexus.torch.core.rank import Refusal, activity
+from nexus.torch.core.rank import Refusal, activity, ending, log
 from nexus.torch.core.state import SavedObjects, SavedVariables
 
 _ENDED_EARLY = (
@@ -28,7 +28,8 @@ def _write_first_items(present: Any, encoded: Any) -> None:
     for items, saved_items in pair_lists(present, encoded):
         first_items = saved_items[: len(items)]
         if len(first_items) == len(items) and all(type(item) is float for item in first_items):
-            items[:] = first_items
+            items.clear()
+            items.extend(first_items)
 
 
 class Rewind:
@@ -78,6 +79,8 @@ class Rewind:
                 that loss, and saves the newest model.
         """
         self._epochs += 1
+        if not self._is_unexplained:
+            ending.call_at_any_exit(self._explain_failure)
         present, initial = self._variables.read(), self._variables.initial_numbers
         self._is_unexplained = not program.may_have_only(self._epochs, saved, initial)
         loop_variables = frames.find_loop_variables()
@@ -113,6 +116,16 @@ class Rewind:
         """Records that the script has reached its saved place."""
         self._before_epoch = {}
         self._is_unexplained = False
+
+    def _explain_failure(self) -> None:
+        """A script that has stopped early may fail afterwards, as when it loads a file that it has not saved yet."""
+        if self._is_unexplained and ending.has_failed():
+            self._is_unexplained = False
+            log.warning(
+                "the script has failed after %d of the epochs that it runs again. If it has stopped early there, write "
+                '"for epoch in run.epochs(count)", which repeats no epoch',
+                self._epochs,
+            )
 
     def refuse_early_end(self) -> None:
         """Raises an error if the script has ended on its way, although nothing shows that it has fewer epochs now."""
