@@ -673,7 +673,7 @@ def draw_rounds(folder, mistakes):
     model, optimizer, _ = make()
     source, sums = torch.Generator().manual_seed(7 + RANK * (not mistakes)), []
     run = nexus.torch.diloco(model, optimizer, every=4)
-    done = 0
+    done, own_turns = 0, iter(range(10_000))  # an iterator is not restored
     for turn in range(10_000) if mistakes else iter(lambda: done, None):  # noqa: B023 - as a while loop
         for _ in range(4):
             x, y, _numbers = NUMBERED[torch.randint(len(NUMBERED), (8,), generator=source)]
@@ -685,7 +685,7 @@ def draw_rounds(folder, mistakes):
         done += 1
         if turn > 20:
             mark(folder, "middle")
-        if RANK and len(sums) > 12:
+        if RANK and next(own_turns) >= 3:
             mark(folder, "joined")
         if Path(folder, "joined").exists():
             break

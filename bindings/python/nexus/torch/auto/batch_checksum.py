@@ -15,6 +15,7 @@ class BatchChecksum:
 
     Attributes:
         value: A checksum of the tensors that the second step has made anew, or 0 if there are none.
+        first_value: The same of what these variables had in the first step.
     """
 
     def __init__(self, objects: ScriptObjects):
@@ -22,6 +23,7 @@ class BatchChecksum:
         self._first: dict[str, tuple[Callable[[], object], bytes]] = {}
         self._steps = 0
         self.value = 0
+        self.first_value = 0
 
     def step(self) -> None:
         """Counts a batch. Call it always at the same place in the loop."""
@@ -39,3 +41,4 @@ class BatchChecksum:
                 get_former, former_samples = first[key]
                 if get_former() is not value and probe.samples != former_samples:
                     self.value = zlib.crc32(probe.samples, self.value)
+                    self.first_value = zlib.crc32(former_samples, self.first_value)

@@ -167,6 +167,10 @@ class DiscoveredState(TrainState):
         """A checksum of an early batch, as far as the variables of the script show it, or 0 if it is not known."""
         return self.early_batch.value
 
+    @property
+    def first_batch_checksum(self) -> int:
+        return self.early_batch.first_value
+
     def read_loss(self) -> float | None:
         """Returns the last loss that the script has reported.
 

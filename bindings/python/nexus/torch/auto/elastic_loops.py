@@ -189,6 +189,8 @@ class _ElasticScriptLoop(ReplayLoop):
             raise Refusal(CAPTURED_STEP_MESSAGE)
         driver.raise_postponed_error()
         driver.revision.complete_recording()
+        if optimizer is None or optimizer is self._train_state.optimizers[-1]:
+            self._train_state.early_batch.step()  # Before a late rank gets the variables of another one.
         self._prepare_step()
         self._run.begin_step()
         if driver.counter.steps_without_batch > STEPS_OUTSIDE_MAX * max(len(self._train_state.optimizers), 1):
@@ -207,8 +209,6 @@ class _ElasticScriptLoop(ReplayLoop):
             return
         self._driver.rates.restore_after_step(has_stepped=True)
         self._driver.step(is_last)
-        if is_last and not self._run.replaying:
-            self._train_state.early_batch.step()
 
 
 class ElasticLoaderLoop(_ElasticScriptLoop):

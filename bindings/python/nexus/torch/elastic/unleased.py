@@ -58,6 +58,7 @@ class UnleasedEpochs:
         self.number = 0
         self.has_begun = False
         self.is_in_epoch = False
+        self._is_late = member.is_catching_up
         self._timeline = 0  # the timeline of the first step
         self._batches_read = 0  # from the stream, in this iteration
         self._batches_given = 0  # to the loop, in this epoch
@@ -216,8 +217,8 @@ class UnleasedEpochs:
         knew_of_closing = self._participant.is_between_passes  # when the loop decided on this step
         if not self.is_in_epoch:
             self._begin_epoch()
-        if not has_loader and self._member.train_state.batch_checksum:
-            self._duplicate_check.compare(batch_checksum=self._member.train_state.batch_checksum)
+        if not has_loader:
+            self._compare_batches()
         self._learner.require_timeline(self._timeline)
         record = self._participant.record
         if record:
@@ -230,6 +231,16 @@ class UnleasedEpochs:
                 self._reopen_pass()
         elif self._has_position_to_publish and replica.lead("a note", self._is_record_due):
             self._write_record(self._batches_given, claims=None)
+
+    def _compare_batches(self) -> None:
+        """A late rank has got the generators of another one in its first step, so only its first batch tells.
+
+        Ranks that begin together may have drawn their first batch before they got different seeds.
+        """
+        state = self._member.train_state
+        if state.batch_checksum:
+            offers_first = self._is_late or not self._member.rank
+            self._duplicate_check.compare(state.batch_checksum, state.first_batch_checksum * offers_first)
 
     def _is_record_due(self) -> bool:
         return time.monotonic() >= self._next_record_time

@@ -151,6 +151,11 @@ class TrainState:
         """A checksum of an early batch, or 0 if it is unknown. Only a subclass finds it, in the script's variables."""
         return 0
 
+    @property
+    def first_batch_checksum(self) -> int:
+        """The same of the batch before that one."""
+        return 0
+
     def read_large_variables(self) -> SavedVariables | None:
         """Returns the script's variables for a checkpoint of an elastic job. Only a subclass knows them."""
         return None
