@@ -95,7 +95,7 @@ class Rewind:
                 numbers[key] = value if keeps_best else self._variables.list_initial([key]).get(key, value)
         visible = {**initial, **present}  # An object may have an initial value through its class.
         self._variables.assign(saved, {key: value for key, value in numbers.items() if value is not visible.get(key)})
-        self._assigned = {key: value for key, value in numbers.items() if type(value) is int}
+        self._assigned = {key: value for key, value in numbers.items() if type(value) is int and keeps_best}
         if keeps_best and saved.objects:
             self._set_holders(saved.objects)
 
