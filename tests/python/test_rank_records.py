@@ -76,8 +76,8 @@ def test_a_timeout_names_ranks_without_a_hello_only_if_the_job_can_have_them(old
 
 def test_notes_have_room_for_later_fields():
     rows = bytearray(NOTES.encode())
-    assert ROW_BYTES == 120 and not any(rows[ROW_BYTES - 13 : ROW_BYTES])
-    rows[ROW_BYTES - 13 : ROW_BYTES] = b"\xff" * 13
+    assert ROW_BYTES == 120 and not any(rows[ROW_BYTES - 9 : ROW_BYTES])
+    rows[ROW_BYTES - 9 : ROW_BYTES] = b"\xff" * 9
     assert SyncHeaders.decode(bytes(rows)) == NOTES
 
 

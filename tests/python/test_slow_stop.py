@@ -165,8 +165,8 @@ def test_a_stop_does_not_wait_for_a_slow_rank_that_has_led_or_leads_last(
     writer = CheckpointWriter(rank.group, coordinator, fragments, late, 0, 0, None, state)
     writer.checkpoint = rank.checkpoint
 
-    def is_due(is_leader: bool) -> bool:
-        return writer.is_due(SimpleNamespace(is_leader=is_leader, progress=9, timeline=1), is_last=True)
+    def is_due(is_leader: bool, progress: int = 9) -> bool:
+        return writer.is_due(SimpleNamespace(is_leader=is_leader, progress=progress, timeline=1), is_last=True)
 
     assert is_due(is_leader=True)
     writer.checkpoint.write(4, {})
@@ -177,6 +177,7 @@ def test_a_stop_does_not_wait_for_a_slow_rank_that_has_led_or_leads_last(
     monkeypatch.setattr(checkpoints, "is_job_ending", lambda: True)
     assert is_due(is_leader=True) != is_slow
     monkeypatch.setattr(checkpoints, "is_job_ending", lambda: False)
-    assert is_due(is_leader=True)
+    assert is_due(is_leader=True) == (role is Role.PROMPT)
+    assert is_due(is_leader=True, progress=10)  # it has led a training
     monkeypatch.setattr(checkpoints, "is_job_ending", lambda: True)
-    assert is_due(is_leader=True)
+    assert is_due(is_leader=True, progress=10)

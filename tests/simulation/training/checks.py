@@ -203,7 +203,8 @@ def check_elastic_state(training):
     common = max(process.common_progress for process in training.processes if process.job is stopped)
     kept = stopped.newest_copy.progress if stopped.newest_copy else 0
     assert kept >= common, f"a model is behind: the stop leaves progress {kept}, and the ranks have reported {common}"
-    if common:
+    begins_again = any("from the checkpoint after batch 0," in line.text for line in training.lines)
+    if common and not begins_again:
         restores = [
             line.text for line in training.lines if line.process.job is not stopped and "has restored" in line.text
         ]

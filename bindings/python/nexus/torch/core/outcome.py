@@ -177,10 +177,8 @@ class ScheduleWatch:
         stepped = [scheduler for scheduler in self._train_state.schedulers if getattr(scheduler, "last_epoch", 0) > 0]
         for scheduler in stepped:
             reached_step = scheduler.last_epoch
-            optimizer = getattr(scheduler, "optimizer", None)
-            if any(
-                other is not scheduler and other.optimizer is optimizer and not last_step(other) for other in stepped
-            ):
+            others = (other for other in stepped if other is not scheduler and not last_step(other))
+            if any(getattr(other, "optimizer", None) is getattr(scheduler, "optimizer", False) for other in others):
                 continue  # A scheduler without an end may have taken over, as SWALR does.
             final_step = last_step(scheduler) or 0
             if reached_step < _REACHED_SHARE_MIN * final_step:
