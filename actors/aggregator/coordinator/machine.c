@@ -187,6 +187,16 @@ static int find_unheard (const machine_t *self, int64_t now_ns)
     return PEER_NONE;
 }
 
+/*  Ranks that end a stream at the same time may name different passes. They share one closing
+    cycle, because the first of them may end its training with that result. */
+static bool ends_closed_stream (const peer_t *peer, const position_t *position)
+{
+    const group_counters_t *counters = &position->counters;
+    return position_is_between_passes (position) && !position->opening.batches &&
+           counters->closing && counters->closing == counters->opened && peer->state.keeps_seal &&
+           peer->state.begun <= counters->passes;
+}
+
 /*  Ends the open pass if all of it is trained, or if a rank has left it. Returns whether it has. */
 static bool end_pass (machine_t *self)
 {
@@ -195,11 +205,13 @@ static bool end_pass (machine_t *self)
     const bool has_leases = position_has_leases (position);
     const bool is_complete = has_leases && !self->grants.untrained.count;
     uint64_t ends = counters->passes + is_complete;
-    for (size_t rank = 0; rank < self->peers.count; rank++)
-        if (self->peers.items[rank].trains)
-            ends = most_of (ends, self->peers.items[rank].state.ends);
     /*  A stream that only gets a new note needs no closing cycle. */
-    const bool closes = has_leases || ends > counters->passes;
+    bool closes = has_leases;
+    for (const peer_t *peer = self->peers.items; peer < self->peers.items + self->peers.count; peer++)
+        if (peer->trains && peer->state.ends > counters->passes) {
+            ends = most_of (ends, peer->state.ends);
+            closes |= !ends_closed_stream (peer, position);
+        }
     ends = most_of (ends, self->offer.begun ? self->offer.begun - 1 : 0);
     if (ends == counters->passes || (closes && !self->rounds.may_open_cycle))
         return false;
