@@ -30,6 +30,8 @@ from nexus.torch.elastic.late_parameters import LateParameters, SavedLots
 
 _FIRST_LOG_S = 15.0
 _POLL_S = 0.1
+#: After so long without a poll, the process itself may have been the cause of its wait.
+_SUSPENDED_S = 5.0
 #: The name under which the aggregators have the checksums of the first model's blocks.
 _CHECKSUMS_NAME = "checksums"
 #: The name of the cycle in which a timeline has begun from a checkpoint, modulo what a float32 holds exactly.
@@ -54,6 +56,7 @@ class LoggedWait:
         self._reason = reason
         self._began = time.monotonic()
         self._next_log_s = _FIRST_LOG_S
+        self._checked_s = 0.0
 
     def poll_coordinator(self) -> Status:
         """Waits a moment for news from the coordinator, and returns its status."""
@@ -64,7 +67,9 @@ class LoggedWait:
     def log_if_overdue(self, status: Status) -> None:
         """Logs why the rank waits after 15 s, and then at doubling times. A reason of the coordinator comes first."""
         seconds = time.monotonic() - self._began
-        if seconds > self._next_log_s:
+        was_suspended = seconds - self._checked_s > _SUSPENDED_S
+        self._checked_s = seconds
+        if seconds > self._next_log_s and not was_suspended:
             self._next_log_s *= 2
             log.info("rank %d has waited %d s: %s", self._rank, seconds, status.waits_for or self._reason)
 
