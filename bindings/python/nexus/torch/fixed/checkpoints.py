@@ -138,10 +138,10 @@ def adopt_final(
     return replay_range
 
 
-def log_skipped_batches(rank: int, batches: int, is_expected: bool = False) -> None:
+def log_skipped_batches(rank: int, batches: int) -> None:
     """Says if a rank that continues with another rank's state skips batches of its own data."""
     if batches > 0:
-        (log.info if is_expected else log.warning)(
+        log.info(
             "rank %d continues at the position of another rank, so the model lacks up to %d batches of its share "
             "of the data",
             rank,
@@ -362,6 +362,6 @@ def adopt_checkpoint_if_newer(
             snapshot.steps,
         )
     if rank != 0:
-        log_skipped_batches(rank, snapshot.since, is_expected=bool(RESUMED) and not group.attempt)
+        log_skipped_batches(rank, snapshot.since)
     new_replay_range = adopt_state(journal, cycle, contents.state, contents.result, reseed_for_rank=rank or None)
     return new_replay_range, (contents.momentum if RESUMED else None)
