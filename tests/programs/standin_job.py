@@ -47,7 +47,7 @@ def run(name, is_elastic, folder):
         (folder / "resumed").touch()
         second = nexus("job", "resume", first).strip()
         if (phase := _wait(nexus, second)) != "succeeded" or not (folder / "continued").exists():
-            yield f"the resumed job has {phase}, or has made no step: {nexus('job', 'logs', second)[-3000:]}"
+            yield f"the resumed job has {phase}; it must succeed and make a step: {nexus('job', 'logs', second)[-3000:]}"
             return
         yield from suite.check_logs(nexus, setting, {"kill": {"jobs": [first]}, "resume": {"jobs": [second]}})
         nexus("job", "fetch", second, folder / "files")

@@ -40,7 +40,7 @@ class Comparison:
 
     @property
     def may_have_stopped_elsewhere(self) -> bool:
-        """Whether such a script has trained another amount than the baseline or the calm job, and not with as many tests."""
+        """Whether early stopping may explain why the trial has another length than the baseline or the calm job."""
         samples = count_samples(self.trial.steps)
         shares = samples / (self.amount * count_samples(self.baseline.steps)), samples / count_samples(self.calm.steps)
         tests, wanted = (len(one.leaders[0].evaluations) for one in (self.trial, self.baseline))

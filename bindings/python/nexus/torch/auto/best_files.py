@@ -165,7 +165,7 @@ class BestFiles:
         missed = getattr(getattr(sys, "last_value", None), "filename", None)
         for path in self._restored if isinstance(missed, (str, PurePath)) else ():
             if PurePath(path).name == PurePath(str(missed)).name:
-                log.warning("the best model is in %s. Give the script's folder a name that each start repeats", path)
+                log.warning("the best model is in %s. Let the script use the same folder at each start", path)
         self._restored = set()
         is_stopped = not ending.has_failed() and replica.has_to_stop()
         lacking, self._lacking = self._lacking, {}
