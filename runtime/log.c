@@ -20,6 +20,7 @@
 struct log {
     int fd;
     bool json;
+    bool is_plain;
     log_level_t level;
     log_sink_fn *sink; /* instead of fd */
     void *sink_context;
@@ -46,6 +47,13 @@ log_t *log_new (int fd, bool json, log_level_t level, const char *node)
     self->json = json;
     self->level = level;
     snprintf (self->node, sizeof self->node, "%s", node ? node : "");
+    return self;
+}
+
+log_t *log_new_plain (int fd, log_level_t level)
+{
+    log_t *self = log_new (fd, false, level, NULL);
+    self->is_plain = true;
     return self;
 }
 
@@ -266,13 +274,18 @@ void log_write (log_t *self, log_level_t level, const char *actor, const char *m
     line.json = self->json;
     line.full = false;
     line.limit = sizeof line.text - sizeof (",\"" CUT "\":true}\n");
-    put_time (&line);
-    put_text (&line, "level", level_names[level]);
-    if (self->node[0])
-        put_text (&line, "node", self->node);
-    if (actor[0])
-        put_text (&line, "actor", actor);
-    put_text (&line, "msg", msg);
+    if (self->is_plain) {
+        put_string (&line, "nexus: ");
+        put_string (&line, msg);
+    } else {
+        put_time (&line);
+        put_text (&line, "level", level_names[level]);
+        if (self->node[0])
+            put_text (&line, "node", self->node);
+        if (actor[0])
+            put_text (&line, "actor", actor);
+        put_text (&line, "msg", msg);
+    }
     for (size_t i = 0; i < count && !line.full; i++) {
         size_t before = line.used;
         put_field (&line, &fields[i]);

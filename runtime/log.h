@@ -29,6 +29,9 @@ typedef struct log log_t;
 /*  Makes a log that writes to a file descriptor, which stays open. json selects JSON lines. node is
     the name of the node, and appears in each line. */
 log_t *log_new (int fd, bool json, log_level_t level, const char *node);
+/*  Makes a log for the output of a user's program. A line has "nexus: ", the message and the
+    fields. */
+log_t *log_new_plain (int fd, log_level_t level);
 /*  Makes a log that calls a function for each line, on the thread that logs. For the simulator and
     for tests. */
 typedef struct log_field log_field_t;

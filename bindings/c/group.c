@@ -361,7 +361,7 @@ static int start_group (nexus_group_t *self, nexus_error_t *error)
     /*  Stderr belongs to the program, so only errors are logged, not what Nexus repairs by
         itself. */
     self->log = log_new (STDERR_FILENO, false, LOG_LEVEL_ERROR, self->name);
-    self->args.notices = log_new (STDERR_FILENO, false, LOG_LEVEL_WARNING, self->name);
+    self->args.notices = log_new_plain (STDERR_FILENO, LOG_LEVEL_WARNING);
     runtime_config_t config = {.name = self->name,
                                .key = self->key.public_key,
                                .log = self->log,

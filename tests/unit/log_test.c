@@ -98,6 +98,18 @@ static void test_json (void **state)
     close_log (&sink);
 }
 
+static void test_plain (void **state)
+{
+    (void)state;
+    sink_t sink = open_log (false);
+    log_t *plain = log_new_plain (sink.fds[1], LOG_LEVEL_WARNING);
+    log_info (plain, "is left out");
+    log_warning (plain, "this rank waits", LOG_TEXT ("for", "rank 2\033"), LOG_INT ("waited_s", 15));
+    assert_string_equal (written (sink.fds[0]), "nexus: this rank waits for=\"rank 2\\u001b\" waited_s=15\n");
+    log_destroy (&plain);
+    close_log (&sink);
+}
+
 static void test_levels (void **state)
 {
     (void)state;
@@ -219,6 +231,7 @@ int main (void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_logfmt), cmocka_unit_test (test_json),
         cmocka_unit_test (test_levels), cmocka_unit_test (test_limits),
+        cmocka_unit_test (test_plain),
         cmocka_unit_test (test_sink),   cmocka_unit_test (test_lines_never_mix),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
