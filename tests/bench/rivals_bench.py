@@ -13,6 +13,7 @@ import statistics
 import subprocess
 import sys
 import time
+from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
@@ -36,25 +37,36 @@ class Variant(NamedTuple):
     overlap: int = 4  # steps that an exchange of a rival needs
     mbit: int = 0
     warm_up: int = 0  # cycles
-    seconds: float = 60  # the least length of the calm scenario
-    accuracy: float = 0  # in percent: the goal of that scenario
-    judged_steps: int = 400  # for which it trains
+    seconds: float = 60  # the least length of the scenarios calm and accuracy
+    accuracy: float = 0  # in percent: the goal of the scenario accuracy
+    judged_seconds: int = 5  # between two models that are tested
+    rate: float = 0.01
 
 
+CHANCE = 10  # percent: the accuracy of a new model
 #: A run has made a scenario if it has this figure.
-SCENARIOS = {"calm": "useful", "slow": "slow", "vanish": "stand", "accuracy": "accuracy"}
+SCENARIOS = {"calm": "useful", "slow": "slow", "vanish": "stand", "accuracy": "curve"}
 MERGING = tuple(name for name, system in SYSTEMS.items() if system.merges)
-JUDGED = Variant("time to 80 % accuracy", MERGING, ("accuracy",), width=580, nets=8, accuracy=80)
-VARIANTS = {
+JUDGED = Variant("time to 80 % accuracy", MERGING, ("accuracy",), width=580, nets=8, accuracy=80, seconds=70)
+LONG = JUDGED._replace(systems=("fixed", "elastic", "torchft"), accuracy=88, seconds=675, judged_seconds=15)
+RATES = (0.0025, 0.005, 0.01, 0.02)
+USUAL = {
     "base": Variant("10 million parameters"),
     "link": Variant("100 Mbit/s", mbit=100, overlap=19),
     "large": Variant("100 million parameters", width=6340, step=2, every=10, seconds=100),
     "accuracy": JUDGED,
-    "accuracy-link": JUDGED._replace(title="the same at 100 Mbit/s", mbit=100, overlap=19),
+    "accuracy-link": JUDGED._replace(title="the same at 100 Mbit/s", mbit=100, overlap=19, seconds=120),
     "equal": Variant("equal settings", scenarios=("calm", "slow", "vanish"), is_equal=True, warm_up=1, seconds=15),
     "equal-large": Variant(
         "equal settings, 100 million", is_equal=True, width=6340, step=2, every=10, warm_up=1, seconds=15
     ),
+}
+VARIANTS = {
+    **USUAL,
+    **{
+        f"long-{rate}": LONG._replace(title=f"time to {LONG.accuracy} % at the rate {rate}", rate=rate)
+        for rate in RATES
+    },
 }
 ROWS = (
     ("useful", "useful steps, % of the ideal", 0),
@@ -67,6 +79,7 @@ ROWS = (
     ("slow", "one learner 3 times slower: useful steps, %", 0),
     ("stand", "a machine vanishes: the others stand, s", 1),
     ("accuracy", "until the accuracy, s", 0),
+    ("last", "accuracy in the end, %", 1),
 )
 
 
@@ -81,7 +94,19 @@ def format_range(values, digits, middle=statistics.median, at_least=0.0):
     return usual if low == high else f"{usual} ({low} to {high})"
 
 
-def describe_times(runs):
+def read_curve(curve, goal):
+    """Returns when a curve of seconds and accuracies first reaches the goal, and the mean of its last fifth."""
+    crossings = (
+        ended - (ended - began) * (high - goal) / (high - low)
+        for (began, low), (ended, high) in pairwise([(0, CHANCE), *curve])
+        if high >= goal
+    )
+    last = statistics.mean(accuracy for _, accuracy in curve[len(curve) * 4 // 5 :])
+    return {"accuracy": next(crossings, math.inf), "at least": curve[-1][0], "last": last}
+
+
+def describe_times(runs, goal):
+    runs = [{**run, **read_curve(run["curve"], goal)} if "curve" in run else run for run in runs]
     at_least = min((run["at least"] for run in runs if "at least" in run), default=0)
     cells = {
         title: format_range([run[key] for run in runs if key in run], digits, at_least=at_least)
@@ -93,7 +118,7 @@ def describe_times(runs):
 
 def print_table(name, runs):
     found = {system: own for system in VARIANTS[name].systems if (own := select(runs, name, system))}
-    columns = {SYSTEMS[system].title: describe_times(own) for system, own in found.items()}
+    columns = {SYSTEMS[system].title: describe_times(own, VARIANTS[name].accuracy) for system, own in found.items()}
     if columns:
         rows = [[title, *(cells[title] for cells in columns.values())] for title in next(iter(columns.values()))]
         for row in [
@@ -110,7 +135,7 @@ def select(runs, variant, system):
 
 
 def parse_options():
-    def names(known):
+    def names(known, default=()):
         def parse(text):
             if unknown := [name for name in text.split(",") if name not in known]:
                 raise argparse.ArgumentTypeError(f"there is no {unknown[0]!r}: choose from {', '.join(known)}")
@@ -118,9 +143,9 @@ def parse_options():
 
         return {
             "type": parse,
-            "default": list(known),
+            "default": list(default or known),
             "metavar": "NAMES",
-            "help": f"of {','.join(known)}; default: all",
+            "help": f"of {','.join(known)}; default: {','.join(default) or 'all'}",
         }
 
     parser = argparse.ArgumentParser(
@@ -128,7 +153,7 @@ def parse_options():
         description="""Runs the same training under Nexus and its rivals,
         and prints tables of all runs in the results. It needs root and a quiet machine.""",
     )
-    parser.add_argument("--variants", **names(VARIANTS))
+    parser.add_argument("--variants", **names(VARIANTS, USUAL))
     parser.add_argument("--systems", **names(SYSTEMS))
     parser.add_argument("--scenarios", **names(SCENARIOS))
     parser.add_argument(

@@ -1,4 +1,4 @@
-"""Prints when the mean of the learners' saved models has reached the accuracy of the settings."""
+"""Prints the accuracy of the mean of the learners' saved models, for each second at which they were saved."""
 
 import json
 from pathlib import Path
@@ -20,22 +20,17 @@ def test(model, states, images, labels):
 
 def main():
     torch.set_num_threads(2)
-    model, (images, labels), goal = work.make_model(), work.read_data("t10k"), work.SETTINGS["accuracy"]
+    model, (images, labels) = work.make_model(), work.read_data("t10k")
     images, labels = work.scale(images[:IMAGES]), labels[:IMAGES]
     saved = [
         {int(path.stem.split("-")[1]): path for path in Path(work.SETTINGS["folder"]).glob(f"m{machine}-*.pt")}
         for machine in (1, 2, 3)
     ]
-    before, curve, reached = (work.SETTINGS["began"], 10.0), [], float("inf")
+    curve = []
     for moment in sorted(set.intersection(*map(set, saved))):
         accuracy = test(model, [torch.load(paths[moment]) for paths in saved], images, labels)
-        curve.append([round(moment - work.SETTINGS["began"]), round(accuracy, 2)])
-        if accuracy >= goal:
-            earlier = (moment - before[0]) * (accuracy - goal) / (accuracy - before[1])
-            reached = moment - earlier - work.SETTINGS["began"]
-            break
-        before = moment, accuracy
-    print(json.dumps({"accuracy": reached, "curve": curve, "at least": curve[-1][0]}))
+        curve.append([round(moment - work.SETTINGS["began"], 1), round(accuracy, 2)])
+    print(json.dumps({"curve": curve}))
 
 
 if __name__ == "__main__":

@@ -134,9 +134,9 @@ class Trial:
         return {"stand": max(gaps)} if goes_on else {"stand": float("inf"), "at least": max(gaps + lasting)}
 
     def _reach_accuracy(self):
-        """Lets all learners make some steps, and stops them. Then judge.py tests the models that they have saved."""
-        diaries, began, steps = self._diaries, self._merged, self._settings["judged_steps"]
-        until(lambda: all(len(diaries.read(n)) >= steps for n in LEARNERS), 4 * steps * self._settings["step"])
+        """Lets all learners train for a time, and stops them. Then judge.py tests the models that they have saved."""
+        began = self._merged
+        time.sleep(self._settings["seconds"])
         for n in LEARNERS:
             self._machines.freeze(n)
         environment = {**self._machines.environment, "RIVALS": json.dumps({**self._settings, "began": began})}

@@ -15,8 +15,7 @@ import torch
 from torch.distributed.algorithms.model_averaging.utils import average_parameters
 
 BATCH = 16
-JUDGED_SECONDS = 5  # between two models that judge.py tests
-SLOTS = 8192  # marks of a machine: one for each tenth of a second, so that a restarted learner uses new ones
+SLOTS = 16384  # marks of a machine: one for each tenth of a second, so that a restarted learner uses new ones
 SETTINGS = json.loads(os.environ.get("RIVALS", "{}"))
 WILL_VANISH = "vanish" in SETTINGS.get("scenarios", ())  # see will_vanish in systems.py
 
@@ -52,7 +51,7 @@ def make_model():
 
 
 def make_optimizer(model):
-    return torch.optim.SGD(model.parameters(), lr=0.01, momentum=0.9, fused=True)
+    return torch.optim.SGD(model.parameters(), lr=SETTINGS["rate"], momentum=0.9, fused=True)
 
 
 class Learner:
@@ -68,7 +67,7 @@ class Learner:
         self._images, self._labels = read_data("train")
         self._random = torch.Generator().manual_seed(self.machine * 100_000 + os.getpid() * WILL_VANISH)
         self._known, self._slot, self._note = torch.zeros(3 * SLOTS, dtype=torch.bool), -1, {}
-        self._judged = time.time() + JUDGED_SECONDS
+        self._judged = time.time() + SETTINGS["judged_seconds"]
         self._diary = open(self.folder / f"m{self.machine}.jsonl", "a", buffering=1)
 
     def step(self):
@@ -100,7 +99,7 @@ class Learner:
         time.sleep(max(self._note["at"] + self._note["length"] - time.time(), 0))
 
     def _save_for_judge(self):
-        moment = int(time.time() / JUDGED_SECONDS) * JUDGED_SECONDS
+        moment = int(time.time() / SETTINGS["judged_seconds"]) * SETTINGS["judged_seconds"]
         if SETTINGS["accuracy"] and moment > self._judged:
             self._judged = moment
             state = {name: one.half() for name, one in self.model.state_dict().items()}
