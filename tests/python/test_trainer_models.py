@@ -111,14 +111,25 @@ def count(is_synchronous):
         time.sleep(0.1)
 
 
-def list_values(tensors, kind):
-    """An elastic job merges each chunk by itself, and its model may come from three cycles.
-    Each tensor is a fragment."""
-    for one in tensors.values() if kind == "elastic" else ():
-        assert len(one.unique()) <= 3 and bool((one.view(-1, 1 << 16).diff() == 0).all()), one.unique()
-    values = torch.cat(list(tensors.values())).unique().tolist()
-    assert kind == "elastic" or len(values) == 1, values
+def list_chunks(tensors, kind):
+    """Returns the value of each chunk, with a row for each fragment."""
+    chunks = torch.stack(list(tensors.values())).view(len(tensors), -1, 1 << 16)
+    assert bool((chunks.diff() == 0).all())
+    values = chunks[:, :, 0].clone()
+    assert kind == "elastic" or len(values.unique()) == 1, values
     return values
+
+
+def expect_three_cycles(taken, final):
+    """An elastic job merges each chunk by itself, and its model may come from three cycles.
+
+    A rank that is killed during a push leaves its steps in some chunks only, and these stay ahead for good. So this
+    compares the chunks that are equal in the final model.
+    """
+    for values, last in zip(taken, final):
+        assert len(last.unique()) <= 2**4, last  # four victims take a rank with them
+        for one in last.unique():
+            assert len(values[last == one].unique()) <= 3, (values, last)
 
 
 def kill_node(cluster, name):
@@ -151,9 +162,10 @@ def test_a_model_that_is_taken_during_failures_is_whole(cluster, tmp_path, kind)
         assert taking.wait(240) == 0, cluster.logs(job, 0)
         tensors = load_file(tmp_path / "model")
         assert list(tensors) == ["a", "b", "c"]
-        values.append(list_values(tensors, kind))
+        values.append(list_chunks(tensors, kind))
     cluster.nexus("job", "stop", job)
     assert cluster.wait(job) == "cancelled"
-    values.append(list_values(take(cluster, job, tmp_path / "model"), kind))
-    print(kind, values)
-    assert 0 < max(values[0]) < min(values[-1])
+    final = list_chunks(take(cluster, job, tmp_path / "model"), kind)
+    for taken in values:
+        expect_three_cycles(taken, final)
+    assert 0 < values[0].max() < final.min()
