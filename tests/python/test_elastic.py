@@ -274,7 +274,7 @@ def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_pat
     assert (torch.load(path), best, bad) == (("better", 0.2, 1) if has_files else ("newest", 0.3, 1))
 
 
-def test_a_replaying_script_is_warned_of_each_file_that_it_writes(tmp_path, monkeypatch, caplog):
+def test_a_replaying_script_is_warned_of_each_result_that_it_writes(tmp_path, monkeypatch, caplog):
     monkeypatch.chdir(tmp_path)
     replay, old = ReplayGuard(ScriptVariables([]), [], tmp_path / "trained"), ("old.pt", "summary.csv", "data.txt")
     for name in old:
@@ -286,6 +286,8 @@ def test_a_replaying_script_is_warned_of_each_file_that_it_writes(tmp_path, monk
             replay.end_replayed_epoch(None, 2)
             torch.save(1, "old.pt")
             torch.save(1, "new.pt")
+            for name in ("config.json", "adapter_config.json", "tokenizer.json"):  # they do not depend on the weights
+                Path(name).write_text("{}")
             with open("summary.csv", "a") as file:
                 file.write("0.99\n")
     finally:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import os
+import re
 from collections.abc import Collection
 from typing import Any
 
@@ -14,9 +15,15 @@ from nexus.torch.core.rank import RESUMED, log
 
 #: A warning lists at most so many files.
 _LISTED_FILES_MAX = 10
+#: What ``save_pretrained`` writes beside the weights. These files are the same for each epoch.
+_DESCRIPTIONS = re.compile(
+    r"(\w+_)?config\.json|(tokenizer|vocab|special_tokens_map|added_tokens)\.json|(vocab|merges)\.txt"
+    r"|(tokenizer|spiece|sentencepiece\.bpe)\.model|chat_template\.jinja|README\.md"
+)
 
 
 def _warn_of_written(paths: list[str]) -> None:
+    paths = [path for path in paths if not _DESCRIPTIONS.fullmatch(os.path.basename(path))]
     if paths:
         log.warning(
             "on its way to where the training is, the script has written %s%s. What stands there for earlier epochs "
