@@ -22,6 +22,7 @@ class Program:
     model, data: as assets.py names them. loss: a function of losses.py.
     length: what ends the training: "epochs", "steps" of a trainer, or "draws": steps with random batches.
     watch: the method that gets the batch, if the model does not. torchrun: it needs that also for one process.
+    warning: the beginning of the one warning that is true for this script.
     """
 
     model: str = ""
@@ -32,6 +33,7 @@ class Program:
     length: str = "epochs"
     watch: str | None = None
     torchrun: bool = False
+    warning: str | None = None
 
 
 # Most sizes give a short last batch, and a number of batches that the processes cannot share evenly.
@@ -42,7 +44,14 @@ PROGRAMS = {
     "grpo": Program(
         "language", "prompts", "reward", Size(66, 1e-2), Size(22, 2e-4), watch="trl:GRPOTrainer.compute_loss"
     ),
-    "seq2seq": Program("translator", "translations", "translation", Size(268, 1e-2), Size(84, 1e-3)),
+    "seq2seq": Program(
+        "translator",
+        "translations",
+        "translation",
+        Size(268, 1e-2),
+        Size(84, 1e-3),
+        warning="the best checkpoint of rank",
+    ),
     "embeddings": Program("encoder", "pairs", "ranking", Size(260, 1e-2), Size(132, 3e-4)),
     "whisper": Program("whisper", "speech", "transcription", Size(128, 1e-2, 96), Size(32, 3e-4, 48), "steps"),
     "timm_classifier": Program("resnet", "images", "image_classes", Size(260, 3e-3), Size(196, 5e-3, side=40)),
@@ -56,7 +65,15 @@ PROGRAMS = {
     ),
     "lightning_classifier": Program("resnet", "images", "image_classes", Size(260, 3e-3), Size(196, 5e-3, side=40)),
     "accelerate_classifier": Program("encoder", "labelled", "text_classes", Size(260, 1e-2), Size(388, 1e-3)),
-    "nanogpt": Program("language", "book", "language", Size(512, 1e-2, 80), Size(512, 1e-3, 40), "draws"),
+    "nanogpt": Program(
+        "language",
+        "book",
+        "language",
+        Size(512, 1e-2, 80),
+        Size(512, 1e-3, 40),
+        "draws",
+        warning="the script has ended between two exchanges",
+    ),
     "fsdp2": Program("language", "texts", "language", Size(260, 1e-2), Size(100, 1e-3), torchrun=True),
 }
 

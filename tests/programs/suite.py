@@ -112,7 +112,9 @@ def check_findings(program, result):
     for check in result["checks"]:
         if check["result"] == "failed" or (check["result"] != "passed" and check["check"] not in optional):
             yield "{result}: {trial}: {check}: {text}".format(**check)
-    yield from (f"warning: {warning}" for warning in result["warnings"])
+    for warning in result["warnings"]:
+        if not (program.warning and warning.startswith(program.warning)):
+            yield f"warning: {warning}"
 
 
 def check_amount(program, setting, trials):
