@@ -35,7 +35,7 @@ set (long "nightly\\.(anomalies|long_cut|wan_training|better_.*|dead_path|slow_f
 set (use_registries "^nightly\\.(dependencies|install_pip|install_debian)_test$")
 
 # These measure a rate, meet deadlines under valgrind or QEMU, or fill two cores with 36 workers. They run alone.
-set (alone "nightly\\.((aarch64_units|codec_auto|embed_valgrind|net_aarch64|uplink)_test|python.test_coordinator)")
+set (alone "nightly\\.((aarch64_units|codec_auto|embed_valgrind|net_aarch64|slow_resume|uplink)_test|python.test_coordinator)")
 
 # Python files that also run on PyTorch 1.13 in the full tier. They use the parts of PyTorch that differ:
 # the hooks of optimizers and of autograd, the insides of loaders, and the loading of states.
