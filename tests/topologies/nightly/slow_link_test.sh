@@ -44,7 +44,9 @@ YAML
     matches=2 until_logged 120 "step $first$" "$job"
     for way in up down; do set_link home $way rate_kbit=1000 queue_kib=16 delay_ms=10; done
     touch "$work/slow"
-    until_logged 120 "link is too slow to gain from further machines: .* has 100\. What helps: .*train fewer" "$job"
+    # An elastic job counts the steps of its fastest rank, which trains half of the batches or more.
+    if [ $first = 0 ]; then steps=100; else steps='(1[0-9][0-9]|200)'; fi
+    until_logged 120 "link is too slow to gain from further machines: .* has $steps\. What helps: .*train fewer" "$job"
     last_step=$("$nexus" job logs "$job" --rank 0 | grep "before step" | tail -1)
     [[ $first = 1 || $last_step = "0 exchanges "* ]] || fail "the warning came late: $last_step"
     for way in up down; do set_link home $way; done
