@@ -92,7 +92,7 @@ await_training() {
 }
 switch_off() {
     cut_off "router-$1"
-    ip netns pids "$1" | xargs kill -9
+    ip netns pids "$1" | xargs kill -9 || true # a process may end with its parent
 }
 
 count_losses() { admin job logs "$job" | grep -c "'loss'"; }
