@@ -51,7 +51,7 @@ YAML
     [[ $first = 1 || $last_step = "0 exchanges "* ]] || fail "the warning came late: $last_step"
     for way in up down; do set_link home $way; done
     "$nexus" job watch "$job" >/dev/null || fail "$("$nexus" job logs "$job" | grep -v "before step")"
-    [ "$("$nexus" job logs "$job" | grep -c "too slow")" = 1 ] ||
+    [ "$("$nexus" job logs "$job" | grep -c "too slow to gain")" = 1 ] ||
         fail "the job has warned twice: $("$nexus" job logs "$job" | grep "too slow")"
     first=1
 done
