@@ -45,8 +45,10 @@ def fit(folder, how):
         if history[-1] < stopper.best:
             best_weights = copy.deepcopy(model.state_dict())
             torch.save(best_weights, "best.pt")
-        if stopper(history[-1]) or (script.is_impatient and run.replaying):
+        if stopper(history[-1]) or (script.in_replay == "break" and run.replaying):
             break
+        if script.in_replay == "return" and run.replaying:
+            return
     assert torch.load("best.pt")["bias"] == best_weights["bias"]
     best_epoch = history.index(min(history))
     print("result", best_epoch, epoch, len(history), stopper.best, abs(best_weights["bias"].item() - BEST_BIAS))
@@ -54,7 +56,7 @@ def fit(folder, how):
 
 def stop_late(cluster, folder, how, ranks):
     jobs = Jobs(cluster, folder, how, ranks, program=fit)
-    jobs.start(epochs=40, is_first=True, is_impatient=False)
+    jobs.start(epochs=40, is_first=True, in_replay=None)
     cluster.wait_for(jobs.job, 0, "the best epoch is over")
     cluster.nexus("job", "stop", jobs.job)
     cluster.wait(jobs.job)
@@ -63,7 +65,7 @@ def stop_late(cluster, folder, how, ranks):
 
 @pytest.mark.parametrize(("how", "ranks"), list_cases("lines 2", "lines 2:2", "ddp 2", "epochs 2", "epochs 2:2"))
 def test_a_resumed_script_ends_with_its_best_weights(cluster, tmp_path, how, ranks):
-    log = stop_late(cluster, tmp_path, how, ranks).run(epochs=40, is_first=False, is_impatient=False)
+    log = stop_late(cluster, tmp_path, how, ranks).run(epochs=40, is_first=False, in_replay=None)
     best_epoch, last_epoch, tests, best_loss, loss = map(
         float, re.findall("^result (.*)", log, re.MULTILINE)[0].split()
     )
@@ -76,6 +78,14 @@ def test_a_resumed_script_ends_with_its_best_weights(cluster, tmp_path, how, ran
 @pytest.mark.nightly
 def test_a_job_that_ends_before_its_saved_place_fails(cluster, tmp_path):
     jobs = stop_late(cluster, tmp_path, "lines", "2:2")
-    jobs.start(epochs=40, is_first=False, is_impatient=True)
+    jobs.start(epochs=40, is_first=False, in_replay="return")
     assert cluster.wait(jobs.job) == "failed"
     assert "before it has reached the place of the checkpoint" in cluster.nexus("job", "show", jobs.job)
+
+
+@pytest.mark.nightly
+def test_a_job_that_fails_before_its_saved_place_says_why(cluster, tmp_path):
+    jobs = stop_late(cluster, tmp_path, "lines", "2:2")
+    jobs.start(epochs=40, is_first=False, in_replay="break")  # It then loads best.pt, which is not back yet.
+    assert cluster.wait(jobs.job) == "failed"
+    assert "the script has failed after 1 of the epochs that it runs again" in cluster.nexus("job", "logs", jobs.job)
