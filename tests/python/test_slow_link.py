@@ -12,6 +12,7 @@ import pytest
 import torch
 
 import nexus.torch
+from nexus.elastic import Coordinator
 from nexus.torch.legacy import cycles as legacy_cycles
 from nexus.torch.core.exchange import (
     Fragments,
@@ -116,9 +117,21 @@ def test_an_elastic_rank_waits_for_a_first_model_that_it_lacks():
     assert call.waits and not offer.is_open
 
 
+def pretend_slow_links(cost):
+    """The link is fast, so its rate and its cost are made up. An elastic rank gets the rates from its coordinator."""
+    read_links = Coordinator.links
+
+    def read_slow_links(coordinator):
+        links = read_links(coordinator)
+        return links._replace(rate=1000, classes=tuple(link._replace(rate=1000) for link in links.classes))
+
+    nexus.Group.link_rate, Coordinator.links, policy.estimate_cost = 1000, read_slow_links, lambda *_: cost
+
+
 def train_with_a_decaying_rate(decay):
-    """The loop adds the learning rate to all weights. The link is fast, so the costs are made up."""
-    nexus.Group.link_rate, fragments.FRAGMENT_ELEMENTS, policy.estimate_cost = 1000, 10_000, lambda *_: 8
+    """The loop adds the learning rate to all weights."""
+    pretend_slow_links(cost=8)
+    fragments.FRAGMENT_ELEMENTS = 10_000
     model = torch.nn.ParameterList([torch.zeros(40_000)])
     optimizer, loader = torch.optim.SGD(model.parameters(), 1.0), torch.utils.data.DataLoader(range(160))
     run = nexus.torch.diloco(model, optimizer, loader, outer_lr=1, outer_momentum=0)
@@ -194,8 +207,8 @@ def test_the_steps_before_a_test_count_for_the_time_of_a_step(monkeypatch):
 
 
 def train_with_tests(stops_early):
-    """Each step adds 1 to all weights. The link is fast, so the costs are made up."""
-    nexus.Group.link_rate, policy.estimate_cost = 1000, lambda *_: 4
+    """Each step adds 1 to all weights."""
+    pretend_slow_links(cost=4)
     model = torch.nn.ParameterList([torch.zeros(40_000)])
     optimizer, loader = torch.optim.SGD(model.parameters(), 1.0), torch.utils.data.DataLoader(range(80))
     run = nexus.torch.diloco(model, optimizer, loader, outer_lr=1, outer_momentum=0, codec="none")
