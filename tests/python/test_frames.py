@@ -160,6 +160,20 @@ def test_what_belongs_to_the_process_stays(tmp_path, caplog, monkeypatch, small_
     )
 
 
+@pytest.mark.parametrize("mode", ["w", "wb"])
+def test_a_file_that_the_training_has_opened_stays_usable(tmp_path, mode):
+    def script(attempt, begin, there):
+        begin()
+        with (tmp_path / str(attempt)).open(mode) as file:
+            files = {"log": file}
+            there()
+            files["log"].write("a" if mode == "w" else b"a")
+            file.write("b" if mode == "w" else b"b")
+
+    restart(script)
+    assert (tmp_path / "1").read_text() == "ab"
+
+
 def test_a_sum_returns_to_the_device_of_the_model():
     """The device "meta" has no values, but it is another one."""
     variables, total = ScriptVariables([torch.nn.Linear(1, 1, device="meta")]), 0.0

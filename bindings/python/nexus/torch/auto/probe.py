@@ -34,6 +34,8 @@ _SAMPLED_TENSORS_MAX = 64
 #: At most so many elements of a NumPy array are compared.
 _ARRAY_ELEMENTS_MAX = 4096
 _EXHAUSTED = object()
+#: Py_TPFLAGS_IMMUTABLETYPE. Only a class that is written in C has this flag.
+_IMMUTABLE_TYPE = 1 << 8
 
 
 def is_numpy(value: Any) -> bool:
@@ -46,6 +48,13 @@ def belongs_to_script(cls: type) -> bool:
     return cls in NAMESPACES or bool(path and frames.is_script(path))
 
 
+def _is_pure_python(cls: Any) -> bool:
+    """Returns whether no C code holds state of the objects. Since Python 3.12, files inherit ``object.__new__`` too."""
+    return cls.__new__ is object.__new__ and not any(
+        base.__flags__ & _IMMUTABLE_TYPE and base.__basicsize__ > object.__basicsize__ for base in cls.__mro__
+    )
+
+
 def is_plain_object(value: Any) -> bool:
     """Returns whether the attributes of an object are state of the training.
 
@@ -53,8 +62,8 @@ def is_plain_object(value: Any) -> bool:
     objects of a library, such as a progress bar or a logger, do their own bookkeeping.
     """
     cls: Any = type(value)
-    is_pure_python = cls.__new__ is object.__new__ or cls in NAMESPACES
-    if not is_pure_python or issubclass(cls, _CLOSED_CLASSES) or cls.__module__.startswith("nexus."):
+    has_only_attributes = _is_pure_python(cls) or cls in NAMESPACES
+    if not has_only_attributes or issubclass(cls, _CLOSED_CLASSES) or cls.__module__.startswith("nexus."):
         return False
     try:
         attributes = object.__getattribute__(value, "__dict__")
