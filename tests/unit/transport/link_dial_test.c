@@ -3,6 +3,7 @@
 #include "tests/unit/link_node.h"
 #include "transport/bridge.h"
 #include "transport/paths/path.h"
+#include "transport/tcp_state.h"
 
 #include <arpa/inet.h>
 #include <pthread.h>
@@ -284,9 +285,20 @@ static void a_detour_gives_way_to_a_direct_path_and_both_sides_learn_it (void **
     assert_true (WAIT_FOR (has_reported (true, direct, ""), WAIT_MS));
 }
 
+static bool kernel_counts_bytes (void)
+{
+    tcp_state_t tcp;
+    const int fd = connect_to (&stranger);
+    assert_true (tcp_state_read (fd, &tcp));
+    close (fd);
+    return !tcp.is_blind;
+}
+
 static void a_stalled_detour_is_replaced_and_both_sides_learn_it (void **state)
 {
     (void)state;
+    if (!kernel_counts_bytes ())
+        skip (); /* QEMU hides the counters that show a stall */
     set_directory (stranger.bound, forwarder.endpoint);
     dial ((const char *[]){stranger.bound}, 1);
     expect_connection (1);
