@@ -6,7 +6,7 @@ import os
 import re
 import signal
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from pathlib import Path
 
 import pytest
@@ -234,6 +234,16 @@ def train_elastic(inside, form, folder, batches_of_ranks=(2, 2)):
     print("end", RANK, run.processes, run.progress, len(batches), scheduler.last_epoch)
 
 
+def read_steps(folder):
+    """Returns the set of samples of each step. If only one batch is left for a rank, both processes train it."""
+    steps = defaultdict(set)
+    for path in folder.glob("samples *"):
+        _, rank, _, attempt = path.name.split()
+        for number, line in enumerate(path.read_text().splitlines()):
+            steps[rank, attempt, number].update(line.split())
+    return steps.values()
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize(
     "inside, form, other_batch",
@@ -255,7 +265,7 @@ def test_an_elastic_job_trains_each_sample_with_a_killed_follower(cluster, tmp_p
     assert (tmp_path / "samples 0 1 1").exists() and read_model(printed[0])["loss"] < LOSS_MAX
     # The order is not shuffled, so the same sample may fill a step in each epoch, and be repeated there too.
     most = 3 * EPOCHS if other_batch == 2 else 6 * EPOCHS
-    counts = Counter(sample.split(":")[1] for sample in samples.elements())
+    counts = Counter(sample.split(":")[1] for one in read_steps(tmp_path) for sample in one)
     assert set(counts.values()) <= set(range(2 * EPOCHS, most + 1))
     assert len(samples) > 0.95 * 2 * EPOCHS * SAMPLES and sum(samples.values()) < 1.15 * 2 * EPOCHS * SAMPLES
     assert re.findall("end 0 (.*)", printed[0]) == [f"2 {EPOCHS * SAMPLES} {SAMPLES // 2} {EPOCHS * SAMPLES}"] * 2
