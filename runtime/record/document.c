@@ -254,13 +254,15 @@ static bool load_numeral (record_loader_t *self, const record_node_t *node, cons
     return load_string (self, &text, member);
 }
 
-/*  Reads "SIGTERM" and "term" as "TERM". */
+/*  Reads "SIGTERM" and "term" as "TERM". No prefix remains, so a second reading gives the same. */
 static bool load_signal (record_loader_t *self, const record_node_t *node, const char **member)
 {
     if (!is_text (node))
         return false;
-    char *name =
-        arena_strdup (self->arena, node->text + (strncasecmp (node->text, "SIG", 3) ? 0 : 3));
+    const char *text = node->text;
+    while (strncasecmp (text, "SIG", 3) == 0)
+        text += 3;
+    char *name = arena_strdup (self->arena, text);
     for (char *c = name; c && *c; c++)
         if (*c >= 'a' && *c <= 'z')
             *c = (char)(*c - 'a' + 'A');
