@@ -124,6 +124,8 @@ static void check_shards (simulation_t *self, const simulated_master_t *master, 
     uint64_t index = simulated_master_applied (master);
     bool one_command = index == known->index + 1;
     known->index = index;
+    if (!one_command) /* a ledger that is rebuilt from the log may not have a known job yet */
+        memset (known->shards, 0, sizeof known->shards);
     for (size_t s = 0, j = 0; s + JOB_COPIES <= view->shard_count; s += JOB_COPIES) {
         const shard_t *shards = &view->shards[s];
         while (strcmp (view->jobs[j].id, shards->job_id) != 0)

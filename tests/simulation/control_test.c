@@ -83,12 +83,28 @@ static void test_crowds (void **state)
         assert_true (restarts > 20);
 }
 
+/*  With this seed, a master rebuilds its ledger, and applies the submission of a job alone. The
+    checks must not compare the new job with the one that they saw before the restart. */
+static void test_replayed_submission (void **state)
+{
+    (void)state;
+    simulation_report_t report;
+    run ((simulation_options_t){.seed = 1036808990,
+                                .profile = "swarm",
+                                .masters = 3,
+                                .workers = 5,
+                                .jobs = 8,
+                                .faults_ms = 60000},
+         &report);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_queue),
         cmocka_unit_test (test_gang_among_small_jobs),
         cmocka_unit_test (test_crowds),
+        cmocka_unit_test (test_replayed_submission),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
