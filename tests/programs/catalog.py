@@ -70,7 +70,7 @@ PROGRAMS = {
         "book",
         "language",
         Size(512, 1e-2, 80),
-        Size(512, 1e-3, 160),  # the other rank does not wait for a restart, which takes as long as 60 steps
+        Size(512, 1e-3, 320),  # the other rank does not wait for a restart, which takes as long as 100 steps
         "draws",
         warning="the script has ended between two exchanges",
     ),
