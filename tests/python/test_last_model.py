@@ -1,6 +1,7 @@
 """The model that the masters keep is the newest one, however a training ends."""
 
 import array
+import functools
 import json
 import os
 import random
@@ -282,29 +283,38 @@ def take_column(folder):
         return file.tell() - 1
 
 
+@functools.cache
+def get_view():
+    """Returns what this process has done and seen. A restart would fill variables of the loop from other ranks."""
+    return {"merged": torch.zeros(FRAGMENTS * ROWS, COLUMNS), "is_own": torch.zeros(COLUMNS, dtype=torch.bool)}
+
+
+def check_view(now):
+    view = get_view()
+    merged = now.masked_fill(view["is_own"] & (now == 1), 0)  # these may not be merged yet
+    check_whole(now)
+    check_later(view["merged"], merged)
+    view["merged"] = merged
+
+
 def mark_columns(folder):
     fragments.FRAGMENT_ELEMENTS = ROWS * COLUMNS
     rates.WARM_UP_STEPS = 0  # a restarted rank makes whole steps too
     model = nn.ParameterList([torch.zeros(FRAGMENTS * ROWS, COLUMNS)])
     optimizer, loader = torch.optim.SGD(model.parameters(), 1), DataLoader(range(300))
     run = nexus.torch.diloco(model, optimizer, loader, every=6, outer_lr=1, outer_momentum=0, codec="none")
-    seen, is_own = {"merged": torch.zeros_like(model[0])}, torch.zeros(COLUMNS, dtype=torch.bool)
     for _ in range(1000):
         for _ in loader:
             column = take_column(folder)
-            model[0].grad, is_own[column] = torch.zeros_like(model[0]), True
+            model[0].grad, get_view()["is_own"][column] = torch.zeros_like(model[0]), True
             model[0].grad[:, column] = -1
             optimizer.step()
             time.sleep(0.05 if column < COLUMNS - 500 else 5)
             if run.replaying:
                 continue
-            now = model[0].detach()
-            merged = now.masked_fill(is_own & (now == 1), 0)  # these may not be merged yet
-            check_whole(now)
-            check_later(seen["merged"], merged)
-            seen["merged"] = merged
+            check_view(model[0].detach())
             if column % 16 == 0:
-                torch.save(merged, new := Path(folder, f"{os.getpid()}.new"))
+                torch.save(get_view()["merged"], new := Path(folder, f"{os.getpid()}.new"))
                 new.rename(new.with_suffix(".seen"))
                 print("trains")
 
