@@ -3,7 +3,9 @@
 import json
 import os
 import re
+import signal
 import struct
+import sys
 import time
 from pathlib import Path
 
@@ -269,6 +271,32 @@ def test_a_script_with_fewer_epochs_ends_with_the_trained_model(cluster, tmp_pat
     assert before == after
     if how != "ddp":  # there the script sees the model after its last epoch
         assert read_sum(log, "last") == pytest.approx(sum(struct.unpack("<9f", after)), abs=0.02)
+
+
+def linger(folder, _):
+    """Like Lightning, it handles the stop signal itself, and makes one more step if that comes between two steps."""
+    script, signals = Script(folder), []
+    signal.signal(signal.SIGTERM, lambda *_: signals.append(True))
+    optimizer = script.make_optimizer()
+    with nexus.torch.DiLoCo(script.model, optimizer, every=1000) as run:
+        for epoch in run.epochs(script.epochs):
+            for number, (x, y) in enumerate(run.batches(script.loader), 1):
+                is_last = bool(signals)
+                script.step(x, y, optimizer, run)
+                run.step()
+                if is_last:
+                    sys.exit(1)
+                while script.waits and (epoch, number) == (1, 10) and not (signals and run.stopping):
+                    time.sleep(0.05)
+
+
+def test_a_step_after_the_stop_signal_does_not_lose_the_state_that_the_stop_has_saved(cluster, tmp_path):
+    jobs = Jobs(cluster, tmp_path, "class", "1", linger)
+    jobs.start(epochs=2, waits=True)
+    jobs.stop_after(BATCHES + 10)
+    assert len(jobs.read_steps()) == BATCHES + 11
+    log = jobs.run(waits=False, epochs=2)
+    assert len(jobs.read_steps()) == BATCHES - 10, log
 
 
 @nightly

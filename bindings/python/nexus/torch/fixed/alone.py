@@ -76,7 +76,7 @@ class SingleRankExchange(Exchange):
             self._checkpoint.write(self.version, self._make_checkpoint(read_state))
 
     def save_last(self, batches: int | None) -> None:
-        """Writes the newest snapshot, and the current model if ``batches`` is known and the rank has one process."""
+        """Writes the newest saved state, and the current model if ``batches`` is known and the rank has one process."""
         self._checkpoint.wait()
         if self._has_final_checkpoint or batches == self._batches_in_checkpoint:
             return
@@ -84,7 +84,9 @@ class SingleRankExchange(Exchange):
             checkpoints.write_last(self._checkpoint, self._journal, self._tensors, self.version)
             return
         self._finite_check.require(self._tensors.learned)
-        checkpoints.write_current_model(self._checkpoint, self._journal, self._tensors, self.version, batches)
+        checkpoints.write_current_model(
+            self._checkpoint, self._journal, self._tensors, self.version, batches, self._batches_in_checkpoint
+        )
 
     def _make_checkpoint(self, read_state: ReadState) -> State:
         """Returns the contents of a checkpoint with the current state, and records how many batches it includes."""

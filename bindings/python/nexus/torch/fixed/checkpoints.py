@@ -236,14 +236,20 @@ def write_last(
 
 
 def write_current_model(
-    checkpoint: GroupCheckpoint, journal: Journal, tensors: ModelTensors, cycle: int, batches: int
+    checkpoint: GroupCheckpoint, journal: Journal, tensors: ModelTensors, cycle: int, batches: int, written_batches: int
 ) -> None:
-    """Writes a checkpoint as a single rank ends: its newest snapshot, and its model if that has more ``batches``."""
+    """Writes a checkpoint as a single rank ends: its newest saved state, and its model if that has more ``batches``.
+
+    That state is in the journal, or in the rank's last checkpoint, whose state has ``written_batches``.
+    """
     journal.wait_for_writes()
     replay_range = journal.find_replay_range()
     if not replay_range:
         return
-    contents = FixedCheckpoint(dict(journal.read_snapshot(replay_range.first)), CycleResult(), at_exit=True)
+    state = journal.read_snapshot(replay_range.first)
+    if written_batches > count_batches(Snapshot.from_dict(state)) and (written := checkpoint.read_written()):
+        state = FixedCheckpoint.from_dict(written).state
+    contents = FixedCheckpoint(dict(state), CycleResult(), at_exit=True)
     if batches > count_batches(Snapshot.from_dict(contents.state)):
         contents.model = {name: tensor.detach() for name, tensor in tensors.local.items()}
         contents.batches = batches

@@ -23,6 +23,7 @@ import torch
 from nexus.errors import Cancelled, Corrupt
 from nexus.group import Group
 from nexus.torch.core.rank import OWN_FOLDER, activity, log, may_have_trained_before, own_folder, patience_s
+from nexus.torch.core.state import loading
 from nexus.torch.core.state.background import SMALL_BYTES, BackgroundThread
 from nexus.torch.core.state.export import Exporter
 from nexus.torch.core.state.model_index import AggregatorParts, DescribeModel
@@ -315,6 +316,16 @@ class GroupCheckpoint:
     def wait(self) -> None:
         """Waits until the background thread has finished the last checkpoint file."""
         self._background.wait()
+
+    def read_written(self) -> dict[str, Any] | None:
+        """Returns the state that this process has written last, or None if that file is missing or damaged."""
+        self.wait()
+        if not self._has_write_succeeded:
+            return None
+        try:
+            return loading.read(self._written_paths[-1])
+        except (OSError, Corrupt):
+            return None
 
     def write_final(self, progress: int, state: dict[str, Any], seconds: float = math.inf) -> None:
         """Writes the checkpoint of the finished training, and waits until the masters have a copy.
