@@ -250,7 +250,9 @@ def test_qlora_survives_a_kill_and_its_folder_gets_no_warning(cluster, llama, tm
     job = cluster.submit(tune_quantized, llama, True, restart={"attempts": 1, "delay": "100ms"})
     assert cluster.wait(job) == "succeeded" and "rank 1 continues at step" in cluster.logs(job, 1), cluster.logs(job, 1)
     assert "warning" not in take(cluster, job, tmp_path / "tuned")
-    loss = measure(peft.PeftModel.from_pretrained(load_quantized(llama), tmp_path / "tuned"))
+    # Unprepared, the model would use another kernel than the script's on a processor with AVX-512 BF16.
+    base = peft.prepare_model_for_kbit_training(load_quantized(llama))
+    loss = measure(peft.PeftModel.from_pretrained(base, tmp_path / "tuned"))
     assert loss == read_loss(calm[0], "loss")
 
 
