@@ -238,7 +238,7 @@ def test_a_job_says_whether_further_machines_help(cluster, program, gang):
     assert not re.search("^(Steps|Progress)", cluster.nexus("job", "show", job), re.MULTILINE)
 
 
-def run_ahead_of_a_queue():
+def run_ahead_of_a_queue(every):
     """A test double for a GPU's queue: a step takes 100 ms there, and the loop waits for it only at the next batch."""
     from nexus.torch.core.exchange import copies
     from nexus.torch.core.model import weights
@@ -252,7 +252,7 @@ def run_ahead_of_a_queue():
     copies.record_events = weights.record_events = record_events
     model = torch.nn.Linear(4, 1)
     optimizer = torch.optim.SGD(model.parameters(), 0.01)
-    with nexus.torch.DiLoCo(model, optimizer) as run:
+    with nexus.torch.DiLoCo(model, optimizer, every=every) as run:
         for _ in run.batches(120):
             record_events(())()
             ends.append(time.monotonic() + 0.1)
@@ -262,8 +262,12 @@ def run_ahead_of_a_queue():
 
 
 @nightly
-@pytest.mark.parametrize("gang", [FIXED, ELASTIC], ids=["fixed", "elastic"])
-def test_a_step_includes_the_work_that_the_host_has_only_begun(cluster, gang):
-    log = "".join(cluster.run(run_ahead_of_a_queue, gang=gang))
+@pytest.mark.parametrize(
+    ("gang", "every"),
+    [(FIXED, None), (ELASTIC, None), (ELASTIC, 2), (ELASTIC, 5)],
+    ids=["fixed", "elastic", "every 2 in the background", "every 5 in the background"],
+)
+def test_a_step_includes_the_work_that_the_host_has_only_begun(cluster, gang, every):
+    log = "".join(cluster.run(run_ahead_of_a_queue, every, gang=gang))
     times = list(map(float, re.findall(r"a step takes ([\d.]+) ms", log)))
     assert times and min(times) > 40, log  # the first steps are expected to be twice as long as later ones

@@ -17,6 +17,8 @@ from nexus.torch.elastic.step_counter import StepCounter
 
 #: Until a rank has finished more rounds than this, it corrects its proposal after each batch.
 _MEASURING_ROUNDS = 1
+#: A round in the background waits for the GPU when it begins and when it ends. The median ignores a minority of steps.
+_STEPS_HIDDEN_BY_ROUND = 2
 #: The assumed time of a step, until a step is measured.
 _UNKNOWN_STEP_S = 0.2
 
@@ -41,7 +43,7 @@ class IntervalProposer:
         self._get_total = get_total
         self._choice_log = ChoiceLog(overrides)
         self.measurements: Measurements | None = None  # of the last proposal
-        self.ranks_wait = overrides.every is None  # for each round, as last proposed
+        self.rounds_hide_steps = True  # as last proposed, the host waits for its GPU outside most batches
         self._proposed_cycle = -1
         self._final_batches = 0  # within so many batches of the group from the end, rounds send no data
         self._has_logged_skip = False
@@ -116,12 +118,13 @@ class IntervalProposer:
             self._final_batches = round(choice.last_steps * own_batches_per_step)
         self._max_lag_batches = round(choice.lag_steps * own_batches_per_step)
         # In longer cycles, a result that is one step late costs less than the wait for a slower rank.
-        self.ranks_wait = self._overrides.every is None and not choice.overlap and choice.every < STEADY_STEPS
+        ranks_wait = self._overrides.every is None and not choice.overlap and choice.every < STEADY_STEPS
+        self.rounds_hide_steps = ranks_wait or choice.every <= 2 * _STEPS_HIDDEN_BY_ROUND
         every = max(round(choice.every * plan.step_size), 1)
-        self._coordinator.propose(elastic.Pace(every, self.ranks_wait, choice.outer_lr, choice.outer_momentum))
+        self._coordinator.propose(elastic.Pace(every, ranks_wait, choice.outer_lr, choice.outer_momentum))
 
         if status.is_leader and len(self._counter.batch_seconds) > policy.WARM_UP_STEPS:
-            effective_choice = replace(choice, overlap=0 if self.ranks_wait else 1)
+            effective_choice = replace(choice, overlap=0 if ranks_wait else 1)
             if line := self._choice_log.describe(effective_choice, measurements):
                 log.info("%s", line)
 

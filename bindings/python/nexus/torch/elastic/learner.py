@@ -176,7 +176,7 @@ class ElasticLearner:
     @activity.exchanging
     def end_batch(self) -> None:
         """Ends a batch, after its optimizers and schedulers have stepped. If it has trained, lets merges go on."""
-        if self._proposer.ranks_wait:  # The wait for a round would hide the time of a GPU's last step.
+        if self._proposer.rounds_hide_steps:  # The wait for a round would hide the time of a GPU's last step.
             wait_for_gpus(self.model.tensors.learned.values())
         has_changed_model = self._counter.end_batch()
         if has_changed_model:
