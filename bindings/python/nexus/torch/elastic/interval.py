@@ -17,7 +17,8 @@ from nexus.torch.elastic.step_counter import StepCounter
 
 #: Until a rank has finished more rounds than this, it corrects its proposal after each batch.
 _MEASURING_ROUNDS = 1
-#: A round in the background waits for the GPU when it begins and when it ends. The median ignores a minority of steps.
+#: A round in the background waits for the GPU at its start and at its end. So many steps then look too short.
+#: The median of the steps is right only if they are fewer than half of a cycle.
 _STEPS_HIDDEN_BY_ROUND = 2
 #: The assumed time of a step, until a step is measured.
 _UNKNOWN_STEP_S = 0.2
@@ -43,7 +44,7 @@ class IntervalProposer:
         self._get_total = get_total
         self._choice_log = ChoiceLog(overrides)
         self.measurements: Measurements | None = None  # of the last proposal
-        self.rounds_hide_steps = True  # as last proposed, the host waits for its GPU outside most batches
+        self.rounds_hide_steps = True  # Most steps look too short, unless the rank waits for its GPU in each.
         self._proposed_cycle = -1
         self._final_batches = 0  # within so many batches of the group from the end, rounds send no data
         self._has_logged_skip = False
