@@ -33,6 +33,7 @@ typedef struct {
     gather_t *lists;   /* of these copies; NULL: no master has named them yet */
     size_t count;
     const bundle_file_t *file; /* in a list; NULL: none is chosen */
+    bool is_former;            /* a former job has made it */
     bool awaits_index;         /* the last chunk of the file, which tells what a lean copy has */
     arena_t arena;             /* of that copy's entry */
     tree_writer_t writer;      /* has an entry when it is known what travels */
@@ -81,8 +82,14 @@ static void mark_request (const group_fetch_t *fetch, const char *before, const 
 
 static void end_request (group_fetch_t *fetch)
 {
+    const char *word = fetch->completes ? "completing" : "fetching";
+    if (fetch->current->is_former) {
+        char request[2 * NAME_MAX];
+        snprintf (request, sizeof (request), "%s-%s", word, fetch->request);
+        group_files_mark_former (fetch->dir, request, fetch->current->file);
+    }
     end_try (fetch);
-    mark_request (fetch, fetch->completes ? "completing" : "fetching", NULL);
+    mark_request (fetch, word, NULL);
     mark_request (fetch, "wanted", NULL); /* if a full disk has refused the new name */
     *fetch->request = 0;
 }
@@ -222,8 +229,10 @@ static int choose_file (group_fetcher_t *self, context_t *ctx, group_fetch_t *fe
             age = copies[i].age;
         }
     }
-    if (best && !waiting && group_file_progress (best) >= fetch->lowest)
+    if (best && !waiting && group_file_progress (best) >= fetch->lowest) {
         fetch->current->file = find_whole (fetch->current, best);
+        fetch->current->is_former = age > 0;
+    }
     return waiting;
 }
 

@@ -3,7 +3,7 @@
     The rank asks with an empty file GROUP_FOLDER/wanted-LOWEST-BELOW. The worker renames it to
     fetching-LOWEST-BELOW, and puts the file of any rank with the highest progress in that range beside
     it, if the masters have one. Then it deletes the request. In a resumed job, the file of the former job counts
-    until the job has its own.
+    until the job has its own. For such a file, the request becomes a mark (group_files_mark_former).
 
     If the request ends with "-lean", the rank first gets the file without its optional region. The worker
     then renames the request to completing-PROGRESS-BELOW, replaces that copy by the whole file, and deletes

@@ -14,7 +14,8 @@
 enum {
     REFUSED_MS = 60000,   /* the shortest pause after the masters were full */
     HOLD_MS_MAX = 600000, /* a later time is due to a clock that was set back */
-    LAST_COPY_MS = 10000  /* a rank that restarts does not wait for a file that takes longer */
+    LAST_COPY_MS = 10000, /* a rank that restarts does not wait for a file that takes longer */
+    MARK_BYTES = 64
 };
 
 bool group_files_contain (const char *path)
@@ -55,6 +56,18 @@ bool group_files_mark (const char *dir, const char *from, const char *to)
     int rc = to ? renameat (folder, from, folder, to) : unlinkat (folder, from, 0);
     close (folder);
     return !rc;
+}
+
+static void name_former_mark (const bundle_file_t *file, char ret_name[static MARK_BYTES])
+{
+    snprintf (ret_name, MARK_BYTES, "former-%" PRId64 "-%" PRId64, group_file_progress (file), file->mtime_ms);
+}
+
+void group_files_mark_former (const char *dir, const char *request, const bundle_file_t *file)
+{
+    char name[MARK_BYTES];
+    name_former_mark (file, name);
+    group_files_mark (dir, request, name);
 }
 
 bool group_files_take_request (const char *dir)
@@ -180,6 +193,16 @@ static bool is_incomplete (const bundle_entries_t *found, const bundle_file_t *f
     return false;
 }
 
+static bool is_former (const bundle_entries_t *found, const bundle_file_t *file)
+{
+    char name[MARK_BYTES];
+    name_former_mark (file, name);
+    for (size_t i = 0; i < found->count; i++)
+        if (!strcmp (save_last_name (found->items[i].path), name))
+            return true;
+    return false;
+}
+
 int group_files_choose (const save_look_t *look, bundle_entries_t *copy, nexus_error_t *error)
 {
     const task_memory_t *memory = look->memory;
@@ -190,7 +213,8 @@ int group_files_choose (const save_look_t *look, bundle_entries_t *copy, nexus_e
     const bundle_file_t *new = rc ? NULL : find_newest (found.items, found.count, look->rank, "");
     const bundle_file_t *copied =
         new ? bundle_find (before, count, new->path, strlen (new->path)) : NULL;
-    if (new && !is_incomplete (&found, new) && travels (look, new, copied)) {
+    const bool stays = new && is_former (&found, new) && !look->awaited && !look->has_failed;
+    if (new && !stays && !is_incomplete (&found, new) && travels (look, new, copied)) {
         const bundle_file_t *older = find_older (look, new->path);
         *array_add (copy) = *new;
         if (older && !memory->frugal)

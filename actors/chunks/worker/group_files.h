@@ -32,6 +32,9 @@ int group_files_list (const char *dir, arena_t *arena, bundle_entries_t *entries
 /*  Renames a request in GROUP_FOLDER of a rank's directory. With NULL, deletes it. Returns true if
     that has happened. */
 bool group_files_mark (const char *dir, const char *from, const char *to);
+/*  Turns a request into the mark of a fetched file that a former job has made. That file is copied only if someone
+    waits for it, or the rank has failed: a lean copy would replace the whole one, which other ranks still need. */
+void group_files_mark_former (const char *dir, const char *request, const bundle_file_t *file);
 /*  Returns true once when the rank begins to wait for the copy of its newest file. */
 bool group_files_take_request (const char *dir);
 /*  Returns true if the rank waits for the copy of its newest file, and tells it that it is heard. */

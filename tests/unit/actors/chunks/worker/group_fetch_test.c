@@ -83,6 +83,7 @@ static void make_checkpoint (bool has_index)
     }
     bundle_file_t file = {.path = GROUP_FOLDER "/7-0.state",
                           .mode = 0600,
+                          .mtime_ms = 1234567,
                           .size = count_bytes (CHUNKS - 1),
                           .chunks = {names->bytes, CHUNKS * sizeof (*names)}};
     record_encode (&bundle_record, &(bundle_t){.files = {&file, 1}}, &lists[0]);
@@ -213,6 +214,21 @@ static void test_a_lean_copy_of_the_new_job_does_not_hide_the_whole_file (void *
     expect_file (MODEL + OPTIONAL);
 }
 
+/*  A lean copy of it would take the place of the whole file on the masters, before other ranks have asked. */
+static void test_the_file_of_a_former_job_is_not_copied_again (void **state)
+{
+    (void)state;
+    make_checkpoint (true);
+    ask_for_lean_copy ();
+    serve (GROUP_FOLDER "/completing-7-8", GROUP_FOLDER "/completing-7-8");
+    look_for_checkpoints ();
+    assert_int_equal (harness_count (harness, &file_chunks_find_record), 0);
+
+    write_file (GROUP_FOLDER "/7-0.state", content, count_bytes (CHUNKS - 1)); /* the rank's own */
+    look_for_checkpoints ();
+    assert_int_equal (harness_count (harness, &file_chunks_find_record), 1);
+}
+
 static void test_a_file_without_an_index_travels_whole (void **state)
 {
     (void)state;
@@ -265,6 +281,7 @@ int main (void)
     const struct CMUnitTest tests[] = {
         TEST (test_the_optional_region_follows_the_model),
         TEST (test_a_lean_copy_of_the_new_job_does_not_hide_the_whole_file),
+        TEST (test_the_file_of_a_former_job_is_not_copied_again),
         TEST (test_a_file_without_an_index_travels_whole),
         TEST (test_a_slow_uplink_sends_no_padding),
         TEST (test_an_older_master_gets_the_padding),
