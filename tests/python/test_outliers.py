@@ -141,7 +141,6 @@ def test_an_elastic_rank_sends_only_a_plausible_jump(size, attempt, cycle, is_se
         fragments.Fragments({"weights": weights}, {}),
         Mock(unfrozen_lots=[]),
         Overrides(codec="none"),
-        Mock(),
         Mock(is_open=False),
     )
     weights[1] = size

@@ -7,7 +7,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from nexus.elastic import LinkClass, Links, Role
+from nexus.errors import Unavailable
 from nexus.torch.core.exchange import LinkWatch, Measurements, Overrides, advice
+from nexus.torch.elastic import costs
+from nexus.torch.elastic.job_warning import JobWarning
 
 with (Path(__file__).parents[1] / "bench/speedup/published.csv").open() as file:
     PUBLISHED = list(csv.DictReader(file))
@@ -91,14 +95,64 @@ def test_the_log_warns_once_and_the_status_follows_the_link(monkeypatch):
     assert record(15) == 0
 
 
-def test_a_later_leader_does_not_repeat_the_warning(monkeypatch):
+class Aggregators:
+    """Keeps the first value of a name, as those of a job do. Its answers wait for ``answer``."""
+
+    def __init__(self):
+        self._kept, self._open = {}, []
+
+    def make_group(self, rank):
+        def base(values, name, **_):
+            first = self._kept.setdefault(name, values.clone())
+            return Mock(add_done_callback=lambda callback: self._open.append((values, first, callback)))
+
+        return Mock(rank=rank, base=base)
+
+    def answer(self, error=None):
+        while self._open:
+            values, first, callback = self._open.pop()
+            if not error:
+                values.copy_(first)
+            callback(Mock(wait=Mock(side_effect=error)))
+
+
+@pytest.mark.parametrize(
+    ("leaders", "error", "logged"),
+    [
+        ([0, 0, 1, 0, 1], None, ["rank 0"]),
+        ([2, 1, 0], None, ["rank 1"]),  # Rank 2 has no estimate.
+        ([2], None, []),
+        ([1, 1], Unavailable("the aggregator is lost"), ["rank 1"]),
+    ],
+)
+def test_one_leader_logs_the_warning(monkeypatch, leaders, error, logged):
     monkeypatch.setattr(advice.log, "warning", warn := Mock())
-    group, is_leader = Mock(link_rate=0, served_share=1 / 4), Mock(return_value=False)
-    watch = LinkWatch(group, Overrides(), lambda: measure_homes(400), is_leader)
-    watch.update()
-    is_leader.return_value = True
-    watch.update()
-    assert not warn.called and 0 < group.note_speed_up.call_args.args[0] < 1
+    aggregators, status = Aggregators(), Mock()
+    warnings = [JobWarning(aggregators.make_group(r), "slow", lambda r=r: status.leader == r) for r in range(2)]
+    for status.leader in leaders:
+        for rank, warning in enumerate(warnings):
+            warning.log(f"rank {rank}")
+    aggregators.answer(error)
+    assert [call.args[1] for call in warn.call_args_list] == logged
+
+
+def test_the_estimate_follows_the_links_within_a_cycle(monkeypatch):
+    monkeypatch.setattr(costs, "time", clock := Mock())
+    own = LinkClass(speed=20, step_seconds=0.05)
+    slow, fast = own._replace(rate=125_000), own._replace(rate=12_500_000)
+    exchange_costs = costs.ExchangeCosts(Overrides())
+
+    def measure(seconds, role, *classes):
+        clock.monotonic.return_value = seconds
+        measurements = exchange_costs.measure_if_typical(lambda: Links(role, slow.rate, classes))
+        return measurements and (measurements.ranks, measurements.link_rate)
+
+    assert measure(10, Role.PROMPT, fast, slow) is None  # It has made no plan.
+    training = Measurements(2, 1 << 20, 16, is_elastic=True, steps=100, total=200)
+    exchange_costs.make_plan(Links(Role.PROMPT, fast.rate, (fast, slow)), own, training)
+    assert measure(10, Role.PROMPT, fast, slow) == (1, fast.rate)
+    assert measure(20, Role.PROMPT, slow._replace(ranks=2, speed=40)) == (2, slow.rate)
+    assert measure(30, Role.IDLE, fast, slow) is None
 
 
 def test_a_busy_machine_gets_no_warning(monkeypatch):

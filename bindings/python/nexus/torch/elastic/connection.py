@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from nexus.errors import Invalid, NoAggregators
 from nexus.group import Group
-from nexus.torch.core.exchange import BufferLayout, LinkWatch, Overrides
+from nexus.torch.core.exchange import BufferLayout, Overrides
 from nexus.torch.core.model import ModelTensors, same_model
 from nexus.torch.core.rank import replica
 from nexus.torch.core.state import Snapshot
@@ -53,7 +53,6 @@ def connect(
     tensors: ModelTensors,
     state: StateReader,
     overrides: Overrides,
-    link_watch: LinkWatch,
     seed: int,
     convert_snapshot: Callable[[Snapshot], Conversion],
 ) -> Connection:
@@ -73,7 +72,7 @@ def connect(
         coordinator = _open_coordinator(group, model_hash, seed, len(fragments.trained))
         late = LateParameters(group, coordinator, tensors, parameter_checksums, fragments)
         upload = FirstModelUpload(fragments)
-        merger = Merger(group, coordinator, fragments, late, overrides, link_watch, upload)
+        merger = Merger(group, coordinator, fragments, late, overrides, upload)
         writer = CheckpointWriter(group, coordinator, fragments, late, model_hash, shapes_hash, tensors, state)
         timeline = Timeline(group, coordinator, layout, late, tensors, writer, upload, convert_snapshot)
         return Connection(coordinator, merger, writer, timeline)

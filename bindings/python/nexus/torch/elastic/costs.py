@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from collections import deque
+from collections.abc import Callable
 from dataclasses import replace
 
 from nexus.elastic import LinkClass, Links, Role
@@ -14,6 +16,8 @@ _TIMED_ROUNDS = 5
 #: The plan of the last cycle is made at most so many cycles before the end of the training.
 _LAST_CYCLES = 3
 _FIRST_GRACE_MAX_S = 600.0
+#: Links change during a long cycle, so older measurements of a plan are made anew.
+_MEASUREMENTS_AGE_MAX_S = 1.0
 
 
 class ExchangeCosts:
@@ -28,6 +32,9 @@ class ExchangeCosts:
         self._link_rate = 0  # it serves until the coordinator has told the links
         self._round_seconds: deque[float] = deque(maxlen=_TIMED_ROUNDS)
         self._plan: Plan | None = None
+        self._planned_for: tuple[LinkClass, Measurements] | None = None  # the arguments of the last plan
+        self._typical: Measurements | None = None
+        self._measured_at = 0.0
         self.needed_rate = 0
 
     def reset_rate(self, link_rate: int) -> None:
@@ -54,16 +61,36 @@ class ExchangeCosts:
         cost = policy.estimate_cost(replace(self._overrides, codec=self._plan.choice.codec), measurements)
         return min(cost * measurements.step_seconds, _FIRST_GRACE_MAX_S)
 
-    def make_plan(self, links: Links, own: LinkClass, training: Measurements) -> Plan:
-        """Plans the next cycle. Without classes from the coordinator, all ranks are taken to be like this one."""
+    def _list_classes(self, links: Links, own: LinkClass, training: Measurements) -> list[LinkClass]:
+        """Without classes from the coordinator, all ranks are taken to be like this one."""
         all_alike = LinkClass(self._link_rate, training.ranks)
-        classes = roles.fill_in(links.classes or [all_alike], own)
+        return roles.fill_in(links.classes or [all_alike], own)
+
+    def make_plan(self, links: Links, own: LinkClass, training: Measurements) -> Plan:
+        """Plans the next cycle."""
+        classes = self._list_classes(links, own, training)
         self._plan = roles.make_plan(self._overrides, classes, training, self._plan)
+        self._planned_for = own, training
+        self._keep_if_typical(links, self._plan)
         self.needed_rate = 0
         if links.role is not Role.PROMPT and 0 < links.rate < self._plan.prompt_rate:
             own = own._replace(rate=links.rate)
             self.needed_rate = roles.find_needed_rate(self._overrides, classes, training, self._plan, own)
         return self._plan
+
+    def _keep_if_typical(self, links: Links, plan: Plan) -> None:
+        self._typical = plan.measurements if links.role is Role.PROMPT and roles.are_measured(links.classes) else None
+        self._measured_at = time.monotonic()
+
+    def measure_if_typical(self, read_links: Callable[[], Links]) -> Measurements | None:
+        """Returns the present measurements of the prompt ranks, or None if this rank is not one or knows no links."""
+        is_outdated = time.monotonic() - self._measured_at > _MEASUREMENTS_AGE_MAX_S
+        if is_outdated and self._planned_for:
+            links = read_links()
+            own, training = self._planned_for
+            classes = self._list_classes(links, own, training)
+            self._keep_if_typical(links, roles.make_plan(self._overrides, classes, training, self._plan))
+        return self._typical
 
     def choose_codec(self, role: Role) -> str:
         if role is not Role.PROMPT:

@@ -43,7 +43,6 @@ class IntervalProposer:
         self._train_state = train_state
         self._get_total = get_total
         self._choice_log = ChoiceLog(overrides)
-        self.measurements: Measurements | None = None  # of the last proposal
         self.rounds_hide_steps = True  # Most steps look too short, unless the rank waits for its GPU in each.
         self._proposed_cycle = -1
         self._final_batches = 0  # within so many batches of the group from the end, rounds send no data
@@ -113,7 +112,6 @@ class IntervalProposer:
         plan = self._make_plan(status)
         measurements, choice = plan.measurements, plan.choice
         own_batches_per_step = plan.batches_per_step / self._counter.scale.units_per_step
-        self.measurements = measurements
         if is_new_cycle:  # the rate at the last exchange counts
             self._proposed_cycle = status.cycle
             self._final_batches = round(choice.last_steps * own_batches_per_step)

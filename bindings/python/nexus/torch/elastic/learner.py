@@ -22,7 +22,7 @@ import torch
 from nexus.elastic import Status
 from nexus.errors import Error, Unavailable
 from nexus.group import Group
-from nexus.torch.core.exchange import LinkWatch, Measurements, Overrides, copies
+from nexus.torch.core.exchange import copies
 from nexus.torch.core.model import UNDONE_MESSAGE, ModelTensors, StepDetector, UndoDetector, wait_for_gpus
 from nexus.torch.core.model.frozen import FrozenChanges, find_unfrozen
 from nexus.torch.core.rank import activity, is_job_ending, log, replica
@@ -100,10 +100,7 @@ class ElasticLearner:
         self._step_detector = StepDetector()
 
         self.state = StateReader(train_state, before_read=self._update_joined)
-        # The watch gets no cycle: with ``every`` the ranks do not wait, and exchange as often as the link permits.
-        codecs = Overrides(codec=overrides.codec, job_codec=overrides.job_codec)
-        link_watch = LinkWatch(group, codecs, self._get_typical_measurements, lambda: self.participant.status.is_leader)
-        connection = connect(group, tensors, self.state, overrides, link_watch, owner.seed, owner.convert_snapshot)
+        connection = connect(group, tensors, self.state, overrides, owner.seed, owner.convert_snapshot)
         self.connection = connection
         self.coordinator = connection.coordinator
         self.model = LocalModel(group.rank, tensors, train_state, connection.merger)
@@ -114,9 +111,6 @@ class ElasticLearner:
             group.rank, connection, self.model, self._proposer, self._counter, owner.on_timeline_entered
         )
         self._rounds = Rounds(group.rank, connection, self.participant, self._proposer)
-
-    def _get_typical_measurements(self) -> Measurements | None:
-        return self._proposer.measurements if self.connection.merger.is_typical else None
 
     def _update_joined(self) -> None:
         """Tells the tensors of this process which frozen parameters the merger in process 0 exchanges."""

@@ -30,9 +30,10 @@ from nexus.torch.core.exchange import (
 from nexus.torch.core.rank import replica
 from nexus.torch.elastic.costs import ExchangeCosts
 from nexus.torch.elastic.first_upload import FirstModelUpload
+from nexus.torch.elastic.job_warning import JobWarning
 from nexus.torch.elastic.late_parameters import LateParameters
 from nexus.torch.elastic.role_report import RoleReport
-from nexus.torch.elastic.roles import Plan, propose_rates
+from nexus.torch.elastic.roles import Plan, are_measured, propose_rates
 
 #: So many fragments travel at the same time. Each needs a buffer.
 _IN_FLIGHT_MAX = 2
@@ -75,7 +76,6 @@ class Merger:
         fragments: Fragments,
         late: LateParameters,
         overrides: Overrides,
-        link_watch: LinkWatch,
         upload: FirstModelUpload,
     ):
         self._group = group
@@ -83,17 +83,20 @@ class Merger:
         self._fragments = fragments
         self._late = late
         self._overrides = overrides
-        self._link_watch = link_watch
         self._upload = upload
         self._in_flight: list[_RoundInFlight] = []
         self._costs = ExchangeCosts(overrides)
         self._role_report = RoleReport(group.rank)
+        # The watch gets no cycle: with ``every`` the ranks do not wait, and exchange as often as the link permits.
+        codecs = Overrides(codec=overrides.codec, job_codec=overrides.job_codec)
+        read_measurements = partial(self._costs.measure_if_typical, coordinator.links)
+        warning = JobWarning(group, "slow link warning", lambda: coordinator.status().is_leader)
+        self._link_watch = LinkWatch(group, codecs, read_measurements, warning.log)
         self._last_rounds = [0] * len(fragments.trained)  # by fragment
         self._closed_at = [time.monotonic()] * len(fragments.trained)  # the last closing round of each fragment
         self._steps = 0
         # For each fragment, the values of ``_steps`` at its last sends.
         self._steps_at_sends = [deque([0], maxlen=policy.RECENT_CYCLES + 1) for _ in fragments.trained]
-        self.is_typical = False  # the last plan knew the links of the group, and this rank's link is not behind them
         self.timeline = 0  # of the base, or 0 if there is none
         self.send_counts = [0] * len(fragments.trained)  # by fragment
         coordinator.propose_roles(LinkClass(), 0, 0)  # on a slow link, its first download must not delay the others
@@ -154,9 +157,7 @@ class Merger:
         is_measured = self._steps > policy.WARM_UP_STEPS
         rates = propose_rates(plan, self._group.served_share)
         self._coordinator.propose_roles(own if is_measured else LinkClass(), *rates)
-        knows_links = any(link.step_seconds for link in links.classes)
-        self.is_typical = knows_links and links.role is Role.PROMPT
-        if knows_links:
+        if are_measured(links.classes):
             self._role_report.update(links, plan, self._costs.needed_rate)
         return plan
 
@@ -257,6 +258,8 @@ class Merger:
             began, ended = flight.pushes[0].merge_times
             self._costs.record_round(ended - began)
             self._link_watch.record_round_trip(ended - began)
+        else:  # the leader may have trained nothing
+            self._link_watch.update()
         self._in_flight.remove(flight)
         for push in flight.pushes:
             push.fragments.apply(push.fragment, push.sent)

@@ -73,6 +73,11 @@ def _find_fastest(classes: Sequence[LinkClass]) -> LinkClass:
     return max(classes, key=lambda link: link.step_size / (link.step_seconds or math.inf))
 
 
+def are_measured(classes: Sequence[LinkClass]) -> bool:
+    """Returns whether any rank has told the coordinator the time of its steps."""
+    return any(link.step_seconds for link in classes)
+
+
 def fill_in(classes: Sequence[LinkClass], own: LinkClass) -> list[LinkClass]:
     """Returns the classes with a time for each step and exchange. What no rank has measured comes from ``own``."""
     fastest = _find_fastest(classes)

@@ -213,19 +213,24 @@ class LinkWatch:
         group: Group,
         overrides: Overrides,
         read_measurements: Callable[[], Measurements | None],
-        is_leader: Callable[[], bool] = lambda: True,
+        warn: Callable[[str], None] | None = None,
     ):
         """``read_measurements`` returns None if this rank cannot judge the links of the group.
 
-        Only the leader logs the warning. The other ranks note it, so that a later leader does not repeat it.
+        ``warn`` gets the warning of each estimate, and chooses the one to log. By default that is the first.
         """
-        self._is_leader = is_leader
+        self._warn = warn or self._warn_once
         self._group = group
         self._overrides = overrides
         self._read_measurements = read_measurements
         self._round_trips_s: deque[float] = deque(maxlen=_RECENT_FRAGMENTS)
         self._has_warned = False
         self._speed_up = 0.0  # As reported last.
+
+    def _warn_once(self, warning: str) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning("%s", warning)
 
     def _time_exchange(self, measurements: Measurements) -> float:
         """Returns the seconds of an exchange, or 0 if they are not known. The rate of a slow link tells them best."""
@@ -253,10 +258,8 @@ class LinkWatch:
             measurements = replace(measurements, exchange_seconds=seconds)
             served_share = self._group.served_share
             speed_up = estimate_speed_up(_with_automatic_cycle(self._overrides), measurements, served_share)
-            if not self._has_warned and (warning := explain_slow_link(self._overrides, measurements, served_share)):
-                self._has_warned = True
-                if self._is_leader():
-                    log.warning("%s", warning)
+            if warning := explain_slow_link(self._overrides, measurements, served_share):
+                self._warn(warning)
         if speed_up != self._speed_up:
             self._speed_up = speed_up
             self._group.note_speed_up(speed_up)
