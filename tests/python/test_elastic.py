@@ -736,7 +736,8 @@ def large(folder):
 def test_fragments_and_buffers_reach_a_rank_0_that_stops_early_where_the_group_did(cluster, tmp_path):
     logs = finish(cluster, submit(cluster, large, str(tmp_path)))
     (final,) = lines(logs[0, 1], "final")
-    assert [final] == lines(logs[1, 0], "final") and final.split()[1] == "4" and final.endswith("True"), logs
+    assert [final] == lines(logs[1, 0], "final") and final.split()[1] == "4", logs
+    assert final.endswith("True"), logs[0, 0] + logs[1, 0]  # they name the codec
     assert "the ranks exchange" in logs[0, 0] + logs[1, 0] and "[0.0]" not in final
 
 
