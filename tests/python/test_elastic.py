@@ -701,15 +701,15 @@ def test_a_late_rank_says_what_is_wrong_with_a_loop_without_a_loader(cluster, tm
     assert re.search("variables of the script are restored: .*source, sums", late), late
 
 
-def large(folder):
-    """The defaults, two fragments, buffers, two optimizers, and early stopping. Rank 0 returns after the end."""
+def large(folder, codec):
+    """Two fragments, buffers, two optimizers, and early stopping. Rank 0 returns after the end."""
     if ATTEMPT and not RANK:
         wait_for(folder, "finished")
     body, _, loader = make(NUMBERED, shuffle=True)
     head, table = torch.nn.BatchNorm1d(1), torch.nn.Embedding(4200, 1000)
     model = torch.nn.Sequential(body, head)
     optimizers = [torch.optim.AdamW(model.parameters(), 0.01), torch.optim.SGD(table.parameters(), 0.1)]
-    run = nexus.torch.diloco([model, table], optimizers, loader)
+    run = nexus.torch.diloco([model, table], optimizers, loader, codec=codec)
     best, bad = float("inf"), 0
     for epoch in range(20):
         for x, y, _ in loader:
@@ -727,17 +727,21 @@ def large(folder):
         if bad == 2:
             break
     run.finish()
-    show(model, epoch, head.running_mean.tolist(), float(table.weight[-1].abs().max()) < 0.1)
+    row = table.weight[-1].detach()
+    show(model, epoch, head.running_mean.tolist(), float(row.double().sum()), float(row.abs().max()))
     assert len(list(loader)) == BATCHES and float(loss(model.eval(), INPUTS, TARGETS)) < 0.5
     mark(folder, "finished")
 
 
+# The table's last row begins above 3. A busy machine makes only five exchanges, and their rounding then leaves up to
+# 0.1 of it with int4, and 0.6 with int2. The default may be either of these.
 @nightly
-def test_fragments_and_buffers_reach_a_rank_0_that_stops_early_where_the_group_did(cluster, tmp_path):
-    logs = finish(cluster, submit(cluster, large, str(tmp_path)))
+@pytest.mark.parametrize(("codec", "bound"), [("int8", 0.1), ("auto", 1)])
+def test_fragments_and_buffers_reach_a_rank_0_that_stops_early_where_the_group_did(cluster, tmp_path, codec, bound):
+    logs = finish(cluster, submit(cluster, large, str(tmp_path), codec))
     (final,) = lines(logs[0, 1], "final")
     assert [final] == lines(logs[1, 0], "final") and final.split()[1] == "4", logs
-    assert final.endswith("True"), logs[0, 0] + logs[1, 0]  # they name the codec
+    assert float(final.split()[-1]) < bound, logs[0, 0] + logs[1, 0]  # they name the codec
     assert "the ranks exchange" in logs[0, 0] + logs[1, 0] and "[0.0]" not in final
 
 
