@@ -1,7 +1,7 @@
 # Nexus: the build. A folder is a layer, a file a class; whatever stands in a layer's folder is
 # built, so a new file needs no line here. Layers see only what lies below them:
 # cli -> bindings -> actors -> transport, storage -> runtime.
-cmake_minimum_required (VERSION 3.22)
+cmake_minimum_required (VERSION 4.4)
 project (nexus VERSION 0.6.0 LANGUAGES NONE DESCRIPTION "One training cluster out of scattered machines")
 
 option (NEXUS_WERROR "Treat warnings as errors" OFF)
@@ -18,7 +18,7 @@ if (NEXUS_WHEEL)
     add_link_options ($<$<CONFIG:Release>:-s> -Wl,--as-needed)
 endif ()
 
-set (CMAKE_C_STANDARD 17)
+set (CMAKE_C_STANDARD 23)
 set (CMAKE_C_EXTENSIONS OFF)
 set (CMAKE_C_VISIBILITY_PRESET hidden)
 set (CMAKE_POSITION_INDEPENDENT_CODE ON)
@@ -48,7 +48,9 @@ endif ()
 # Symbols are bound at the start: a task's shim (actors/executor/process/shim.c) gives the linker's memory back.
 add_link_options (-Wl,-z,relro,-z,now)
 if (CMAKE_C_COMPILER_ID MATCHES Clang)
-    add_compile_options (-Wno-initializer-overrides)
+    add_compile_options (-Wno-initializer-overrides -Wno-enum-float-conversion) # constants are enums
+elseif (CMAKE_C_COMPILER_VERSION VERSION_GREATER_EQUAL 15)
+    add_compile_options (-fzero-init-padding-bits=unions) # or {0} would clear only the first member of a union
 endif ()
 if (NEXUS_WERROR)
     add_compile_options (-Werror)

@@ -23,7 +23,7 @@ endif ()
 
 # all-major: for each generation of GPUs that this nvcc knows, and in a form that the driver translates for
 # newer ones. -fmad=false: the same bits as on processors.
-set (flags -std=c++17 -O2 -fmad=false -arch=all-major -I${CMAKE_SOURCE_DIR} -I${CMAKE_SOURCE_DIR}/runtime
+set (flags -std=c++20 -O2 -fmad=false -arch=all-major -I${CMAKE_SOURCE_DIR} -I${CMAKE_SOURCE_DIR}/runtime
      -Xcompiler=-fPIC,-fvisibility=hidden,-fno-exceptions,-fno-threadsafe-statics)
 # Without nccl.h the module works, but the GPUs of a worker do not add among themselves.
 if (DEFINED ENV{NCCL_ROOT})
@@ -34,9 +34,18 @@ if (NCCL_ROOT)
 endif ()
 if (NOT NEXUS_NVCC_WORKS STREQUAL NEXUS_NVCC)
     file (WRITE ${CMAKE_BINARY_DIR}/nvcc/check.cu "__global__ void check () {}\n")
-    execute_process (COMMAND ${NEXUS_NVCC} ${flags} -c ${CMAKE_BINARY_DIR}/nvcc/check.cu
-                             -o ${CMAKE_BINARY_DIR}/nvcc/check.o
-                     RESULT_VARIABLE status OUTPUT_VARIABLE output ERROR_VARIABLE output)
+    # nvcc refuses a g++ that is newer than itself. So after its own choice, it gets each g++ of the system.
+    file (GLOB compilers /usr/bin/g++ /usr/bin/g++-[0-9]*)
+    list (TRANSFORM compilers PREPEND -ccbin=)
+    foreach (host "" ${compilers})
+        execute_process (COMMAND ${NEXUS_NVCC} ${host} ${flags} -c ${CMAKE_BINARY_DIR}/nvcc/check.cu
+                                 -o ${CMAKE_BINARY_DIR}/nvcc/check.o
+                         RESULT_VARIABLE status OUTPUT_VARIABLE output ERROR_VARIABLE output)
+        if (NOT status)
+            set (NEXUS_NVCC_HOST "${host}" CACHE INTERNAL "The option that gives nvcc a g++ which it supports")
+            break ()
+        endif ()
+    endforeach ()
     if (status)
         string (STRIP "${output}" output)
         nexus_without_cuda ("${NEXUS_NVCC} cannot compile. It must be of CUDA 12 or later, and needs g++ of a \
@@ -45,6 +54,7 @@ version that it supports. It says:\n${output}")
     endif ()
     set (NEXUS_NVCC_WORKS ${NEXUS_NVCC} CACHE INTERNAL "nvcc that can compile")
 endif ()
+set (nvcc ${NEXUS_NVCC} ${NEXUS_NVCC_HOST})
 
 # An nvcc that passes the check may still fail on the module. pip then installs the rest, and the wheel says why.
 if (NEXUS_WHEEL)
@@ -55,7 +65,7 @@ endif ()
 function (nexus_compile_cuda source object)
     add_custom_command (OUTPUT ${object} DEPFILE ${object}.d DEPENDS ${source} VERBATIM
                         COMMENT "Building for GPUs: ${source}"
-                        COMMAND ${optional} ${CMAKE_C_COMPILER_LAUNCHER} ${NEXUS_NVCC} ${flags} -MD -MF ${object}.d
+                        COMMAND ${optional} ${CMAKE_C_COMPILER_LAUNCHER} ${nvcc} ${flags} -MD -MF ${object}.d
                                 -c ${source} -o ${object})
 endfunction ()
 file (GLOB sources CONFIGURE_DEPENDS actors/aggregator/cuda/*.cu)
@@ -69,7 +79,7 @@ endforeach ()
 # the C++ library.
 set (module ${CMAKE_BINARY_DIR}/libnexus-cuda.so)
 add_custom_command (OUTPUT ${module} DEPENDS ${objects} VERBATIM COMMENT "Linking libnexus-cuda.so"
-                    COMMAND ${optional} ${NEXUS_NVCC} -shared -cudart=static
+                    COMMAND ${optional} ${nvcc} -shared -cudart=static
                             -Xlinker=--as-needed,-soname,libnexus-cuda.so,-s ${objects} -o ${module})
 add_custom_target (nexus_cuda ALL DEPENDS ${module})
 install (FILES ${module} DESTINATION ${CMAKE_INSTALL_LIBDIR})
@@ -81,5 +91,5 @@ set (bench ${CMAKE_BINARY_DIR}/tests/gpu_bench)
 nexus_compile_cuda (${CMAKE_SOURCE_DIR}/tests/bench/gpu_bench.cu ${CMAKE_BINARY_DIR}/nvcc/gpu_bench.o)
 add_custom_command (OUTPUT ${bench} DEPENDS ${objects} ${CMAKE_BINARY_DIR}/nvcc/gpu_bench.o VERBATIM
                     COMMAND ${CMAKE_COMMAND} -E make_directory ${CMAKE_BINARY_DIR}/tests
-                    COMMAND ${NEXUS_NVCC} -cudart=static ${objects} ${CMAKE_BINARY_DIR}/nvcc/gpu_bench.o -o ${bench})
+                    COMMAND ${nvcc} -cudart=static ${objects} ${CMAKE_BINARY_DIR}/nvcc/gpu_bench.o -o ${bench})
 add_custom_target (gpu_bench DEPENDS ${bench})

@@ -39,7 +39,7 @@ if (NEXUS_WHEEL AND NOT NEXUS_DASHBOARD_FAULT)
                      RESULT_VARIABLE result OUTPUT_QUIET ERROR_VARIABLE errors)
     if (NOT result EQUAL 0)
         string (REGEX MATCH "[^\n]*Error[^\n]*" errors "${errors}")
-        set (NEXUS_DASHBOARD_FAULT "${NODE} cannot build it; Node.js 18 or later can (${errors})")
+        set (NEXUS_DASHBOARD_FAULT "${NODE} cannot build it; Node.js 26 can (${errors})")
     endif ()
 endif ()
 

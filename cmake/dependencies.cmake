@@ -10,10 +10,17 @@ function (nexus_lacks what packages)
     set_property (GLOBAL APPEND_STRING PROPERTY NEXUS_MISSING_PACKAGES " ${packages}")
 endfunction ()
 
+set (NEXUS_OLDEST_GNU 16 CACHE STRING "The oldest GCC that the build accepts")
+set (NEXUS_OLDEST_Clang 22)
 include (CheckLanguage)
 check_language (C)
 if (CMAKE_C_COMPILER)
     enable_language (C)
+    if (CMAKE_C_COMPILER_VERSION VERSION_LESS "${NEXUS_OLDEST_${CMAKE_C_COMPILER_ID}}")
+        message (FATAL_ERROR "Nexus needs GCC ${NEXUS_OLDEST_GNU} or Clang ${NEXUS_OLDEST_Clang}, and ${CMAKE_C_COMPILER} "
+                             "has the version ${CMAKE_C_COMPILER_VERSION}. Remove ${CMAKE_BINARY_DIR}, and get GCC:\n"
+                             "   export PATH=$(cmake/toolchain):$PATH\n")
+    endif ()
     find_package (Threads REQUIRED)
     set (imported IMPORTED_TARGET)
 else ()

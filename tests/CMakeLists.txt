@@ -243,7 +243,7 @@ find_package (Gloo QUIET)
 if (Gloo_FOUND AND CMAKE_CXX_COMPILER)
     enable_language (CXX)
     nexus_bench_rank (gloo_rank.cc gloo)
-    set_target_properties (gloo_rank PROPERTIES COMPILE_OPTIONS "-Wall") # the others are for C
+    set_target_properties (gloo_rank PROPERTIES CXX_STANDARD 23 COMPILE_OPTIONS "-Wall") # the others are for C
 endif ()
 
 # Programs that the topology tests use.

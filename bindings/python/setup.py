@@ -29,7 +29,7 @@ def build_wheel_files(stage: Path) -> str:
     if not (ROOT / "cmake/wheel.cmake").exists():
         return "This folder is not inside the repository of Nexus."
     if not shutil.which("cmake"):
-        return "cmake is missing: sudo apt-get install cmake make"
+        return "CMake is missing. In the repository: export PATH=$(cmake/toolchain):$PATH"
     configure = subprocess.run(
         ["cmake", "-S", ROOT, "-B", BUILD, "-DNEXUS_WHEEL=ON", "-DCMAKE_BUILD_TYPE=Release"],
         stderr=subprocess.PIPE,

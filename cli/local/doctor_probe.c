@@ -181,7 +181,7 @@ static void *run_probe (void *argument)
 /*  ---- all probes -------------------------------------------------------- */
 
 typedef struct {
-    run_t runs[ROUTES * PROBES + 1];
+    run_t runs[(size_t)ROUTES * PROBES + 1];
     size_t count;
 } round_t;
 

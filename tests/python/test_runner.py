@@ -20,6 +20,7 @@ TABLE = needed.read_table()
 FILES = {
     ".gitignore": "build\n",
     "cmake/packages": "#!/bin/sh\n",
+    "cmake/toolchain": f"#!/bin/sh\necho '{Path(shutil.which('cmake')).parent}'\n",
     "tests/conda": "#!/bin/sh\nexit 69\n",
     "tests/tiers.cmake": "set (nightly_parts first second)\n",
     "tests/changed.txt": "a/*\n    early\nb/*\n    fails\nc/*\n    waits\n",
@@ -31,7 +32,7 @@ while [ "$1" = waits ] && [ -e ../../hold ]; do sleep 0.05; done
 [ "$1" != fails ] || { echo "FAILED: on purpose"; exit 1; }
 [ "$1" != lint ] || exit 77
 """,
-    "CMakeLists.txt": """cmake_minimum_required (VERSION 3.22)
+    "CMakeLists.txt": """cmake_minimum_required (VERSION 4.4)
 project (small NONE)
 enable_testing ()
 add_subdirectory (tests)

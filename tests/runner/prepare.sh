@@ -64,7 +64,7 @@ prepare() {
     fi
     if [[ $tests =~ nightly.(net_)?(portable|aarch64|source|old_libraries|install_debian)_ && $(id -u) = 0 ]]; then
         cmake/packages machines
-        fetch old_libraries tests/conda oldest-cmake
+        fetch 'old_libraries|source_' cmake/toolchain --fetch
         fetch old_libraries tests/system debian11
         fetch source_debian_13 tests/system debian13
         fetch source_ubuntu_24_04 tests/system ubuntu24.04

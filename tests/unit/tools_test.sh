@@ -9,7 +9,7 @@ expect 3 '^second 3 first$' bash -c \
 mapfile -t scripts < <(grep -rlE '^\. "' --include='*.sh' "$root/tests/topologies")
 ! grep -E '^ *trap .*EXIT' "${scripts[@]}" || fail "these scripts set a trap: use at_exit"
 
-command -v clang-tidy >/dev/null || exit 0
+command -v clang-tidy-22 >/dev/null || exit 0
 export USER_CACHE_HOME=$work/cache NEXUS_BUILD=$build
 printf '#include "answer.h"\nint ask (void);\nint ask (void) { return ANSWER; }\n' >"$work/ask.c"
 echo '#define ANSWER 42' >"$work/answer.h"

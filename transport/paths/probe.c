@@ -68,11 +68,11 @@ typedef struct {
 
 static bool make_hello (attempt_t *attempt, hello_t *hello)
 {
-    const uint8_t zeros[64] = {0}, nonce[24] = "CurveZMQHELLO---\0\0\0\0\0\0\0\1";
+    const uint8_t zeros[64] = {0}, nonce[] = "CurveZMQHELLO---\0\0\0\0\0\0\0\1";
     *hello = (hello_t){
         .greeting = {.signature = {0xff, [9] = 0x7f}, .version = {3, 0}, .mechanism = "CURVE"},
         .frame = {4, 200},
-        .name = "\5HELLO",
+        .name = {5, 'H', 'E', 'L', 'L', 'O'},
         .version = {1, 0},
         .nonce = {[7] = 1}};
     crypto_box_keypair (hello->key, attempt->secret);

@@ -296,6 +296,7 @@ static void advance (group_fetcher_t *self, context_t *ctx, group_fetch_t *fetch
     if (rc == 1 && (writer->stage.busy || writer->stage.wants_room) && !self->timer)
         self->timer = context_after (ctx, 0, TIMER_GROUP);
     writer->stage.wants_room = false; /* the next step says what the disk lacks */
+    /* NOLINTNEXTLINE(clang-analyzer-core.NullDereference): only a chosen file has entries */
     if (!rc && writer->entries.count && writer->entries.items->size < fetch->current->file->size) {
         request_rest (fetch, group_file_progress (fetch->current->file));
         end_try (fetch);

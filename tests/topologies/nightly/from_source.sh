@@ -7,13 +7,14 @@ fi
 # shellcheck source=tests/topologies/lib.sh
 . "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
 
-# builds_and_runs SYSTEM CMAKE_OPTION...: builds in that system of tests/system, and runs a job there. The programs in
-# $tools/bin precede those of the system.
+# builds_and_runs SYSTEM CMAKE_OPTION...: builds in that system of tests/system, and runs a job there. GCC and CMake
+# are those that cmake/toolchain installs.
 builds_and_runs() {
-    local system
+    local system toolchain
     system=$("$root/tests/system" "$1") || { echo "skipped: cannot install the packages of $1"; exit 77; }
+    toolchain=$("$root/cmake/toolchain" --fetch) || { echo "skipped: cannot install GCC and CMake"; exit 77; }
     cat >"$work/inside.sh" <<'END'
-export PATH=/opt/bin:/usr/bin:/bin HOME=/tmp
+export HOME=/tmp
 unset NEXUS_DIR XDG_CACHE_HOME
 cd /tmp
 cmake -S /mnt -B build "$@"
@@ -27,11 +28,12 @@ END
     unshare --mount --pid --fork --kill-child bash -euc '
         cd "$1"
         mount --bind "$2" mnt
-        mount --bind "$3" opt
         mount --rbind /dev dev
         mount -t proc proc proc
         mount -t tmpfs tmpfs tmp
-        chroot . sh -es -- "${@:4}"' - "$system" "$root" "${tools:-opt}" "${@:2}" <"$work/inside.sh" >"$work/log" 2>&1 ||
+        mkdir -p ".$3" && mount --bind "$3" ".$3"
+        chroot . env PATH="$3/bin:/usr/bin:/bin" sh -es -- "${@:4}"' \
+        - "$system" "$root" "${toolchain%/bin}" "${@:2}" <"$work/inside.sh" >"$work/log" 2>&1 ||
         fail "$(grep -vE '(Building|Linking) C' "$work/log" | tail -40)"
     expect 0 succeeded cat "$work/log"
 }

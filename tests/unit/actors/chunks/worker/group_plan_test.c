@@ -56,7 +56,7 @@ static void note_exchange (uint64_t series, uint64_t later)
 /*  Plans a file whose only tensor has two parts. facts: further keys of its index. */
 static group_plan_t plan_file (save_look_t look, unsigned count, const char *facts)
 {
-    uint8_t end[MODEL_INDEX_END_BYTES] = "--------" MODEL_INDEX_MAGIC;
+    [[gnu::nonstring]] uint8_t end[MODEL_INDEX_END_BYTES] = "--------" MODEL_INDEX_MAGIC;
     const char *json = arena_printf (
         &arena,
         "{\"progress\":%d,\"saved_ms\":1,\"kind\":\"fixed\",\"ranks\":2,\"processes\":1,\"step\":%d,"
