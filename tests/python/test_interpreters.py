@@ -8,7 +8,6 @@ import pytest
 
 pytestmark = pytest.mark.nightly
 HERE = Path(__file__).parent
-OLDEST, NEWEST = "3.10", "3.14"
 ENVIRONMENT = dict(os.environ)  # before conftest.py hides the cache that has the environments
 
 
@@ -24,7 +23,7 @@ def run(version, *arguments):
     )
 
 
-@pytest.mark.parametrize("version", [OLDEST, "3.13", NEWEST])
+@pytest.mark.parametrize("version", ["3.10", "3.13", "3.14"])
 def test_restarts(version):
     run(
         version,

@@ -21,9 +21,9 @@ from typing import Any
 import nexus
 from nexus.torch.core.rank import log
 
-#: The versions of CPython that tests/python/test_interpreters.py covers.
+#: The versions of CPython that the tests cover: see tests/python/test_interpreters.py and .python-version.
 _OLDEST_TESTED = (3, 10)
-_NEWEST_TESTED = (3, 14)
+_NEWEST_TESTED = (3, 15)
 #: The instructions with which a for loop drops its iterator at ``break`` or ``return``.
 _BREAK_INSTRUCTIONS = ("POP_TOP", "POP_ITER", "END_FOR")
 
