@@ -30,8 +30,8 @@ def venv(tmp_path_factory):
         [ROOT / "bindings/python/wheel", "--pure", folder], text=True, env=environment
     ).strip()
     assert wheel.endswith("-py3-none-any.whl")
-    subprocess.run(
-        [sys.executable, "-m", "venv", "--system-site-packages", "--without-pip", folder / "env"], check=True
+    subprocess.run(  # Debian's Python has the dependencies of the wheel.
+        ["/usr/bin/python3", "-m", "venv", "--system-site-packages", "--without-pip", folder / "env"], check=True
     )
     subprocess.run(
         [folder / "env/bin/python3", "-m", "pip", "install", "-q", "--no-compile", wheel], check=True, env=environment
