@@ -12,6 +12,9 @@ endfunction ()
 
 set (NEXUS_OLDEST_GNU 16 CACHE STRING "The oldest GCC that the build accepts")
 set (NEXUS_OLDEST_Clang 22)
+if (SKBUILD) # it would choose the compiler that has built Python, not that of the PATH
+    set (ENV{CC} "${NEXUS_USERS_CC}")
+endif ()
 include (CheckLanguage)
 check_language (C)
 if (CMAKE_C_COMPILER)
