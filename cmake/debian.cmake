@@ -6,8 +6,24 @@ set (CPACK_STRIP_FILES ON)
 set (CPACK_PACKAGE_CONTACT "Nexus maintainers <maintainers@nexus.invalid>")
 set (CPACK_DEBIAN_FILE_NAME DEB-DEFAULT)
 set (CPACK_DEBIAN_PACKAGE_SECTION net)
-set (CPACK_DEBIAN_PACKAGE_CONTROL_STRICT_PERMISSION ON)
 set (CPACK_PRE_BUILD_SCRIPTS ${CMAKE_CURRENT_LIST_DIR}/debian/add_files.cmake)
+
+# Gives a package the control files of a folder, with the modes that Debian asks for. The strict permissions of CPack
+# would make "triggers" executable.
+function (nexus_add_control_files component)
+    file (GLOB sources ${CMAKE_CURRENT_FUNCTION_LIST_DIR}/debian/${component}/*)
+    foreach (source ${sources})
+        cmake_path (GET source FILENAME name)
+        set (mode OWNER_READ OWNER_WRITE GROUP_READ WORLD_READ)
+        if (name MATCHES "^(pre|post)(inst|rm)$")
+            list (APPEND mode OWNER_EXECUTE GROUP_EXECUTE WORLD_EXECUTE)
+        endif ()
+        configure_file (${source} control/${component}/${name} COPYONLY FILE_PERMISSIONS ${mode})
+        list (APPEND copies ${CMAKE_BINARY_DIR}/control/${component}/${name})
+    endforeach ()
+    string (TOUPPER ${component} component)
+    set (CPACK_DEBIAN_${component}_PACKAGE_CONTROL_EXTRA ${copies} PARENT_SCOPE)
+endfunction ()
 
 set (CPACK_COMPONENT_RUNTIME_DESCRIPTION
      "Masters, workers, the nexus command, and the library for training programs.")
@@ -18,7 +34,7 @@ set (CPACK_DEBIAN_PACKAGE_GENERATE_SHLIBS_POLICY ">=")
 set (CPACK_DEBIAN_RUNTIME_PACKAGE_DEPENDS adduser)
 set (CPACK_DEBIAN_RUNTIME_PACKAGE_RECOMMENDS "python3-nexus, python3-venv")
 set (CPACK_DEBIAN_RUNTIME_PACKAGE_SUGGESTS "skopeo, umoci")
-file (GLOB CPACK_DEBIAN_RUNTIME_PACKAGE_CONTROL_EXTRA ${CMAKE_CURRENT_LIST_DIR}/debian/runtime/*)
+nexus_add_control_files (runtime)
 
 set (CPACK_COMPONENT_DEVELOPMENT_DESCRIPTION
      "Headers and static library for programs that use Nexus.")
@@ -34,5 +50,5 @@ set (CPACK_DEBIAN_PYTHON_PACKAGE_ARCHITECTURE all)
 set (CPACK_DEBIAN_PYTHON_PACKAGE_DEPENDS
      "nexus-cluster (= ${PROJECT_VERSION}), python3 (>= 3.10), python3-httpx, python3-yaml")
 set (CPACK_DEBIAN_PYTHON_PACKAGE_SUGGESTS "python3-torch, python3-fastapi")
-file (GLOB CPACK_DEBIAN_PYTHON_PACKAGE_CONTROL_EXTRA ${CMAKE_CURRENT_LIST_DIR}/debian/python/*)
+nexus_add_control_files (python)
 include (CPack)
