@@ -1,6 +1,7 @@
 """What the training has changed comes back, whatever holds it, and epochs that run again leave no trace."""
 
 import argparse
+import builtins
 import copy
 import itertools
 import logging
@@ -172,6 +173,20 @@ def test_what_cannot_be_kept_is_named_when_it_is_saved(restart, caplog, monkeypa
 
     first, second = restart(script)
     assert first == second != []
+
+
+@pytest.mark.parametrize("name", [name for name in ("frozenset", "frozendict") if hasattr(builtins, name)])
+def test_a_replaced_frozen_container_is_named(restart, caplog, name):
+    def script(_, trains, begin, there):
+        seen = constant = getattr(builtins, name)({"a": 1})
+        begin()
+        if trains:
+            seen = getattr(builtins, name)({"b": 2})
+        there()
+        return seen, constant
+
+    restart(script)
+    assert "would lose what the training has changed in: seen. " in caplog.text
 
 
 def test_another_rank_keeps_its_share_of_the_data_and_draws_other_numbers(restart):

@@ -5,6 +5,7 @@ What the training has changed comes back. What belongs to a single batch does no
 
 from __future__ import annotations
 
+import builtins
 import itertools
 import os
 from collections import Counter
@@ -30,6 +31,7 @@ BYTES_MAX = 16 << 20
 COPIES_MAX = 8
 _SAVED_PARTS_MAX = 100 * PARTS_MAX
 _MODULE_ATTRIBUTES = frozenset(vars(torch.nn.Module()))
+_FROZEN = (frozenset, getattr(builtins, "frozendict", frozenset))  # Python 3.15 has frozendict.
 
 
 class _Initial(NamedTuple):
@@ -49,7 +51,7 @@ class _Changed(NamedTuple):
 
 def _holds_only_state(value: Any) -> bool:
     """Files, iterators and other objects that Nexus cannot look into are not reported: most belong to a process."""
-    return issubclass(type(value), (*CONTAINERS, torch.Tensor, itertools.count)) or is_numpy(value)
+    return issubclass(type(value), (*CONTAINERS, *_FROZEN, torch.Tensor, itertools.count)) or is_numpy(value)
 
 
 def read_rank() -> int:
