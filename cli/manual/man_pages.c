@@ -128,6 +128,7 @@ static void print_program (FILE *file)
            ".SH COMMANDS\n",
            file);
     for (size_t i = 0; i < commands_count; i++) {
+        /* NOLINTNEXTLINE(clang-analyzer-core.NullDereference): the table has no NULL */
         if (commands[i]->section)
             print_between (".SS ", commands[i]->section, "\n", file);
         print_between (".TP\n\\fB", page_name (commands[i]).text, "\\fR(1)\n", file);
