@@ -46,6 +46,19 @@ def user_cache(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["XDG_CACHE_HOME"] = str(tmp_path_factory.mktemp("user-cache"))
 
 
+@pytest.fixture(scope="session", autouse=True)
+def keep_failed_files(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """pytest keeps only its last three folders, so later files of a tier would remove the logs of a failure."""
+    folder = tmp_path_factory.getbasetemp()
+
+    def keep() -> None:
+        if request.session.testsfailed and not request.config.option.basetemp:
+            kept = folder.rename(tempfile.mkdtemp(prefix="failed-", dir=folder.parent))
+            print(f"The files of {folder} are now in {kept}")
+
+    request.config.add_cleanup(keep)
+
+
 def build_release(commit: str) -> str:
     built = subprocess.run([Path(__file__).parents[1] / "releases/build", commit], stdout=subprocess.PIPE, text=True)
     if built.returncode == 69:
