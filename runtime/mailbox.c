@@ -1,5 +1,6 @@
 #include "runtime/mailbox.h"
 
+#include "runtime/backlog.h"
 #include "runtime/memory.h"
 
 #include <assert.h>
@@ -336,6 +337,7 @@ message_t *mailbox_pop (mailbox_t *self)
             continue;
         self->first[priority] = message->next;
         message->next = NULL;
+        backlog_remove (message);
         self->refund[priority] +=
             LOAD_ONE + (message->size < LOAD_BYTES_MAX ? message->size : LOAD_BYTES_MAX);
         if (++self->popped >= REFUND_BATCH)

@@ -1,5 +1,6 @@
 #include "runtime/message.h"
 
+#include "runtime/backlog.h"
 #include "runtime/block_pool.h"
 #include "runtime/memory.h"
 
@@ -197,6 +198,7 @@ void message_release (message_t **self_p)
     *self_p = NULL;
     if (!self || !release (&self->references))
         return;
+    backlog_remove (self);
     payload_release (&self->payload);
     if (self->arena.blocks)
         arena_reset (&self->arena);

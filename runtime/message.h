@@ -76,6 +76,7 @@ enum {
     MESSAGE_REPLY = 2    /* the reply to the request with the same correlation */
 };
 
+typedef struct backlog backlog_t;
 typedef struct message message_t;
 struct message {
     message_t *next; /* for the mailbox only */
@@ -93,6 +94,7 @@ struct message {
     uint32_t references;  /* atomic: use message_retain and message_release */
     bool pooled;          /* for message.c only */
     arena_t arena;        /* memory of the body */
+    backlog_t *backlog;   /* for backlog.c only */
 };
 
 /*  Makes a message with a copy of body, a value of kind. Takes over *payload_p, which becomes NULL;

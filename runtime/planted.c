@@ -23,6 +23,7 @@ static const planted_bug_t bugs[PLANTED_COUNT + 1] = {
     PLANTED_RESIZE_BUGS (PLANTED_BUG)
     PLANTED_DIAL_BUGS (PLANTED_BUG)
     PLANTED_RUN_BUGS (PLANTED_BUG)
+    PLANTED_CREDIT_BUGS (PLANTED_BUG)
 };
 /* clang-format on */
 

@@ -16,6 +16,7 @@
 #include "runtime/planted/aggregation.h"
 #include "runtime/planted/communicator.h"
 #include "runtime/planted/coordinator.h"
+#include "runtime/planted/credit.h"
 #include "runtime/planted/dial.h"
 #include "runtime/planted/flows.h"
 #include "runtime/planted/gang.h"
@@ -91,6 +92,7 @@ typedef enum {
     PLANTED_RESIZE,       PLANTED_RESIZE_BUGS (PLANTED_ID)
     PLANTED_DIAL,         PLANTED_DIAL_BUGS (PLANTED_ID)
     PLANTED_RUN,          PLANTED_RUN_BUGS (PLANTED_ID)
+    PLANTED_CREDIT,       PLANTED_CREDIT_BUGS (PLANTED_ID)
     PLANTED_COUNT
 } planted_t;
 /* clang-format on */
