@@ -2,7 +2,7 @@
 # built, so a new file needs no line here. Layers see only what lies below them:
 # cli -> bindings -> actors -> transport, storage -> runtime.
 cmake_minimum_required (VERSION 4.4)
-project (nexus VERSION 0.6.0 LANGUAGES NONE DESCRIPTION "One training cluster out of scattered machines")
+project (nexus VERSION 0.7.0 LANGUAGES NONE DESCRIPTION "One training cluster out of scattered machines")
 
 option (NEXUS_WERROR "Treat warnings as errors" OFF)
 option (NEXUS_FUZZ "Build the fuzz targets with libFuzzer (clang)" OFF)

@@ -26,8 +26,7 @@ static master_ack_t *upsert_answer (master_acks_t *self, const record_key_t *mas
 
 static void judge_leader (master_acks_t *self, context_t *ctx, const char *name, uint64_t release)
 {
-    const release_text_t refusal =
-        release_explain ("master", name ? name : "", release_or_early (release));
+    const release_text_t refusal = release_explain ("master", name ? name : "", release);
     if (strcmp (refusal.text, self->refusal.text) == 0)
         return;
     self->refusal = refusal;

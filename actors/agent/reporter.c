@@ -87,8 +87,8 @@ static void list_addresses (const reporter_t *self, arena_t *arena, worker_repor
         addresses_add_seen (&out->addresses, self->acks->answers.items[i].seen, own->port, arena);
 }
 
-/*  Masters of each release place nothing on a worker without resources and without a lane. Since 0.3.0,
-    they show the gaps in nexus worker show. */
+/*  Masters of each release place nothing on a worker without resources and without a lane.
+    They show the gaps in nexus worker show. */
 static void refuse_work (const reporter_t *self, worker_report_t *out)
 {
     const assignment_t *assignment = orders_assignment (self->orders);

@@ -37,7 +37,7 @@ void election_release_answered (election_t *self, context_t *ctx, const message_
     election_peer_t *peer = election_peer (self, election_id (&reply->from.node));
     if (!peer)
         return;
-    peer->release = release_of_master (reply->body);
+    peer->release = ((const gateway_state_t *)reply->body)->release;
     if (release_fits (peer->release))
         election_admission_announce (self, ctx, peer->id); /* its greeting was ignored */
 }

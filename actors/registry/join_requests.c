@@ -134,8 +134,7 @@ void join_requests_take (join_requests_t *self, context_t *ctx, const message_t 
     const record_key_t *token = &message->from.node;
     const join_token_entry_t *entry = find_token (rules, token);
     const cluster_root_t *root = find_signer (rules, entry);
-    const release_text_t refusal =
-        release_explain ("worker", request->name, release_or_early (request->release));
+    const release_text_t refusal = release_explain ("worker", request->name, request->release);
     nexus_error_t error;
     if (*refusal.text)
         context_reply_failure (ctx, message, NEXUS_DENIED, "%s", refusal.text);

@@ -324,7 +324,7 @@ static void acknowledge_report (const registry_t *self, context_t *ctx, const me
                         .removed = message->role == ROLE_REMOVED,
                         .alive = worker && !worker_is_silent (worker) &&
                                  worker->session == report->session &&
-                                 release_fits (release_of_worker (report)),
+                                 release_fits (report->release),
                         .seen = worker_monitor_address (self->monitor, &message->from.node),
                         .restarting = report->restart_ms > 0,
                         .interval_ms = self->interval_ms,

@@ -366,8 +366,9 @@ static void update_health (worker_monitor_t *self, context_t *ctx, member_t *mem
 bool worker_monitor_refuse (worker_monitor_t *self, context_t *ctx, const message_t *message)
 {
     member_t *member = find_or_add_member (self, &message->from.node);
-    const release_text_t refusal = release_explain (
-        "worker", member->joined ? member->ledger.name : "", release_of_worker (message->body));
+    const worker_report_t *report = message->body;
+    const release_text_t refusal =
+        release_explain ("worker", member->joined ? member->ledger.name : "", report->release);
     if (*refusal.text && strcmp (refusal.text, member->refusal.text) != 0)
         log_error (context_log (ctx), "a worker is refused, and counts as lost",
                    LOG_TEXT ("reason", refusal.text));

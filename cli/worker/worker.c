@@ -186,9 +186,9 @@ static void print_worker (const worker_status_t *status, const worker_terms_t *t
             "%-11swhen it ends%s%s\n", "Leaves", worker->idle_timeout_ms ? ", or is idle for " : "",
             worker->idle_timeout_ms ? figure_duration ((int64_t)worker->idle_timeout_ms).text : "");
     printable_print (stdout, "%-11s%s\n", "Address", worker->address);
-    const worker_report_t known = {.release = worker->release, .features = worker->features};
     if (worker->features) /* it has reported */
-        printf ("%-11s0.%" PRIu64 "\n", "Release", release_of_worker (&known));
+        printf ("%-11s0.%" PRIu64 "%s\n", "Release", worker->release,
+                worker->release > RELEASE_UNSAID ? "" : " or earlier");
     printf ("%-11s%g core%s, %s of memory, %" PRIu64 " GPU%s\n", "Offers", offer->cpu,
             offer->cpu == 1 ? "" : "s", figure_bytes (offer->memory).text, offer->gpus,
             offer->gpus == 1 ? "" : "s");

@@ -31,7 +31,7 @@ expect_release() {
     until_logged 120 "package $number library $number\$" "$1" --rank "$2"
 }
 
-start_release 18138b5e
+start_release e96d66c0
 echo swordfish | "$old/nexus" secret set PASSWORD >/dev/null
 trainings=()
 if python_loads_library; then

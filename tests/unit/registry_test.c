@@ -1084,11 +1084,10 @@ static void test_a_node_takes_only_the_name_of_a_silent_worker (void **state)
 static void test_a_worker_that_is_too_old_is_lost_until_its_upgrade (void **state)
 {
     (void)state;
-    const char *reason = "worker w1 has Nexus 0.3, which is too old for 0.6: " RELEASE_ADVICE;
-    const worker_report_t old = {.session = 7,
-                                 .interval_ms = 500,
-                                 .features = WORKER_FEATURE_MERGE | WORKER_FEATURE_SIZING,
-                                 .release = RELEASE_UNSAID};
+    const worker_report_t old = {.session = 7, .interval_ms = 500, .release = RELEASE_OLDEST - 1};
+    char reason[200];
+    (void)snprintf (reason, sizeof (reason), "worker w1 has Nexus 0.%d, which is too old for 0.%d: " RELEASE_ADVICE,
+                    RELEASE_OLDEST - 1, RELEASE);
     know_master ();
     add_worker (1);
     lead (true);

@@ -38,7 +38,7 @@ static bool has_go_between (const master_states_t *masters)
     for (size_t i = 0; i < masters->count; i++) {
         const master_state_t *other = &masters->items[i];
         has_old |= other->contact_ns && other->state.version < CLUSTER_VERSION_OLDEST;
-        has_previous |= other->contact_ns && release_of_master (&other->state) == RELEASE_OLDEST;
+        has_previous |= other->contact_ns && other->state.release == RELEASE_OLDEST;
     }
     return has_old && has_previous;
 }

@@ -33,11 +33,6 @@ static void answer_probe (gateway_t *self, context_t *ctx, const message_t *mess
                              .version = CLUSTER_VERSION,
                              .release = RELEASE};
     tables_abort (&txn);
-    /*  An old master knows no rule about releases. With this, its status shows that the two are apart. */
-    for (size_t i = 0; i < self->masters.count; i++)
-        if (record_key_equal (&self->masters.items[i].master.key, &message->from.node) &&
-            *master_states_refusal (&self->masters.items[i]).text)
-            state.member_state = MEMBER_STATE_REFUSED;
     context_reply (ctx, message, &gateway_state_record, &state);
 }
 

@@ -75,7 +75,7 @@ void master_states_probe (master_states_t *self, context_t *ctx)
 release_text_t master_states_refusal (const master_state_t *master)
 {
     return release_explain ("master", master->master.name,
-                            master->contact_ns ? release_of_master (&master->state) : RELEASE);
+                            master->contact_ns ? master->state.release : RELEASE);
 }
 
 static void take_answer (master_state_t *master, context_t *ctx, const gateway_state_t *state)

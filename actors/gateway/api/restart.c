@@ -79,8 +79,7 @@ int api_restart_worker (call_t *call)
     if (call_find_worker (call, name_of (call), &worker) ||
         call_check_sites (call, &(record_strings_t){&worker.site, 1}))
         return -1;
-    const worker_report_t known = {.release = worker.release, .features = worker.features};
-    if (worker_is_silent (&worker) && worker.features && release_of_worker (&known) < RELEASE_OLDEST)
+    if (worker_is_silent (&worker) && worker.features && worker.release < RELEASE_OLDEST)
         return nexus_error_set (&call->error, NEXUS_CONFLICT,
                                 "worker %s is too old for these masters: install their release on "
                                 "its machine, and run nexus worker reload there",

@@ -17,7 +17,7 @@
     workers, dependencies, arrays and deadlines of drains. 5: purged jobs, time limits of
     set-ups, the rules of failures.h, ranks without progress, and ephemeral workers. 6: jobs with diloco, the
     work of a standstill, models, and resumed jobs. 7: the releases of workers and of the ranks of a job.
-    8: release 0.6.0.
+    8: release 0.6.0. 9: release 0.7.0.
 
     A feature names the release that brought it. With CLUSTER_VERSION, it would stop during each upgrade. */
 enum {
@@ -26,8 +26,9 @@ enum {
     CLUSTER_VERSION_0_4 = 6,
     CLUSTER_VERSION_0_5 = 7,
     CLUSTER_VERSION_0_6 = 8,
-    CLUSTER_VERSION = CLUSTER_VERSION_0_6,
-    CLUSTER_VERSION_OLDEST = CLUSTER_VERSION_0_5 /* of RELEASE_OLDEST */
+    CLUSTER_VERSION_0_7 = 9,
+    CLUSTER_VERSION = CLUSTER_VERSION_0_7,
+    CLUSTER_VERSION_OLDEST = CLUSTER_VERSION_0_6 /* of RELEASE_OLDEST */
 };
 
 /*  In the table meta: the version that all masters have reached. */

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from nexus.jobs import AsyncSubmittedJob, Job, JobFailed, SubmittedJob
     from nexus.loomos import LoomOSClient
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 if "NEXUS_TASK_FILE" in os.environ:  # a script may have replaced PYTHONPATH
     importlib.import_module("nexus._startup.sitecustomize")

@@ -289,7 +289,7 @@ static void test_changes_wait_only_until_the_leader_records_a_version (void **st
     harness_t *gateway = start_gateway (&root);
     expect_text (call_set (gateway)->text, "master m2 has not told its own");
     answer_probe (gateway, CLUSTER_VERSION_0_4, RELEASE_UNSAID);
-    expect_text (call_set (gateway)->text, "master m2 has Nexus 0.4, which is too old for 0.");
+    expect_text (call_set (gateway)->text, "master m2 has Nexus 0.4 or earlier, which is too old for 0.");
     harness_destroy (&gateway);
 
     gateway = start_gateway (&root);
