@@ -2,7 +2,6 @@
 #include "actors/registry/registry.h"
 
 #include "actors/protocol/tables/cluster_clock.h"
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/known_masters.h"
 #include "actors/protocol/rules/release_gap.h"
 #include "actors/registry/join_requests.h"
@@ -44,7 +43,6 @@ typedef struct {
     uint64_t master_request; /* proposal of that record in flight; 0: none */
     uint64_t master_index;   /* log index at which it was accepted */
     int64_t master_retry_ns; /* not proposed again before */
-    uint64_t version; /* of the cluster, as last read */
 } registry_t;
 
 /*  What the ledger says of nodes. Its memory is in the registry's arena. */
@@ -292,16 +290,6 @@ static int follow_ledger (registry_t *self, context_t *ctx, nexus_error_t *error
 
 /*  ---- messages -------------------------------------------------------------------------- */
 
-static uint64_t read_version (registry_t *self)
-{
-    if (self->version >= CLUSTER_VERSION) /* it never falls */
-        return self->version;
-    tables_txn_t *txn = tables_begin (self->args->tables, false, NULL);
-    self->version = txn ? ledger_number (txn, LEDGER_CLUSTER_VERSION) : 0;
-    tables_abort (&txn);
-    return self->version;
-}
-
 static void take_join_request (registry_t *self, context_t *ctx, const message_t *message)
 {
     const join_request_t *request = message->body;
@@ -409,7 +397,7 @@ static void registry_end_turn (void *state, context_t *ctx)
     if (self->stale && follow_ledger (self, ctx, &error))
         context_fail (ctx, &error);
     else if (self->leadership.leading)
-        worker_monitor_compare_reports (self->monitor, ctx, read_version (self));
+        worker_monitor_compare_reports (self->monitor, ctx);
 }
 
 static void registry_timer (void *state, context_t *ctx, uint64_t id, uint64_t data)

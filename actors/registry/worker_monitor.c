@@ -1,7 +1,6 @@
 /*  worker_monitor - decides which workers are active, unreachable or lost */
 #include "actors/registry/worker_monitor.h"
 
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/messages/restart.h"
 #include "actors/protocol/rules/release_gap.h"
 #include "actors/registry/failed_starts.h"
@@ -219,7 +218,7 @@ static void propose_worker (context_t *ctx, member_t *member, const worker_t *wo
 }
 
 /*  Proposes what the last report says and the ledger does not. */
-static void compare_report (context_t *ctx, member_t *member, uint64_t version)
+static void compare_report (context_t *ctx, member_t *member)
 {
     const worker_report_t *report = member->report->body;
     worker_t worker = member->ledger;
@@ -234,8 +233,7 @@ static void compare_report (context_t *ctx, member_t *member, uint64_t version)
     worker.labels = report->labels;
     worker.session = report->session;
     worker.protection = report->protection;
-    if (version >= CLUSTER_VERSION_0_5)
-        worker.release = report->release;
+    worker.release = report->release;
     if (worker_is_silent (&worker)) {
         worker.state = WORKER_ACTIVE;
         worker.reason = "";
@@ -250,14 +248,14 @@ static void compare_report (context_t *ctx, member_t *member, uint64_t version)
     propose_worker (ctx, member, &worker);
 }
 
-void worker_monitor_compare_reports (worker_monitor_t *self, context_t *ctx, uint64_t version)
+void worker_monitor_compare_reports (worker_monitor_t *self, context_t *ctx)
 {
     for (size_t i = 0; i < self->unchecked.count; i++) {
         member_t *member = self->unchecked.items[i];
         member->unchecked = member->agrees = false;
         if (member->joined && member->report && !member->request && !member->liveness.broken_ns &&
             !liveness_is_lost (&member->liveness, context_now (ctx), 0, &self->lost_after))
-            compare_report (ctx, member, version);
+            compare_report (ctx, member);
     }
     self->unchecked.count = 0;
 }

@@ -66,9 +66,8 @@ void worker_monitor_take_reply (worker_monitor_t *self, const message_t *reply);
 /*  Records whether this master leads. A new leader gives each worker the full time to report. */
 void worker_monitor_set_leading (worker_monitor_t *self, const context_t *ctx, bool leading);
 
-/*  Proposes what new reports change in the ledger. For the leader, at the end of a turn.
-    version: that all masters have reached. */
-void worker_monitor_compare_reports (worker_monitor_t *self, context_t *ctx, uint64_t version);
+/*  Proposes what new reports change in the ledger. For the leader, at the end of a turn. */
+void worker_monitor_compare_reports (worker_monitor_t *self, context_t *ctx);
 /*  Looks for workers that have stopped sending reports. Call it every 100 ms. */
 void worker_monitor_check (worker_monitor_t *self, context_t *ctx);
 

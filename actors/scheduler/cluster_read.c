@@ -3,7 +3,6 @@
     The tables say which rows have changed (tables_each_change). A job that has changed is taken out of
     everything that counts it, read, and put in again. So the result is that of a read from the start.
 */
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/constraints.h"
 #include "actors/protocol/rules/gpu_range.h"
 #include "actors/scheduler/cluster_state.h"
@@ -584,7 +583,6 @@ static int read_changes (reading_t *reading)
         if (site_map_read (&self->map, txn, &self->map_arena, error))
             return -1;
     }
-    self->version = ledger_number (txn, LEDGER_CLUSTER_VERSION);
     if (read_users (self, txn, error) ||
         (self->changes.of_workers && read_workers (self, txn, error)) || read_jobs (reading))
         return -1;

@@ -127,7 +127,6 @@ typedef struct {
     resources_t largest_site; /* no site has more of any resource */
     bool limits_users;        /* a worker accepts only some users, or one at a time */
     site_map_t map;
-    uint64_t version;    /* that all masters have reached (cluster_version.h) */
     user_amount_t total; /* of the active workers */
 
     queue_index_t queue;

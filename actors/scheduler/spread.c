@@ -1,7 +1,6 @@
 /*  spread - moves the aggregators of a running job to better workers */
 #include "actors/scheduler/spread.h"
 
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/scheduler/host_memory.h"
 #include "actors/scheduler/host_sites.h"
 #include "actors/scheduler/reach_table.h"
@@ -322,8 +321,6 @@ static const char *explain (const spread_t *self, const move_t *move, arena_t *a
 {
     const cluster_site_t *sites = self->cluster->sites;
     const size_t site = site_of (self, move->worker);
-    if (self->cluster->version < CLUSTER_VERSION_0_5)
-        return "";
     if (move->motive == FOR_ESCAPE)
         return explain_escape (self, move, arena);
     if (move->motive == FOR_NEARNESS)

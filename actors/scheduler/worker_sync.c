@@ -1,7 +1,6 @@
 /*  worker_sync - keeps the workers and the ledger in agreement */
 #include "actors/scheduler/worker_sync.h"
 
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/failures.h"
 #include "actors/protocol/rules/hang.h"
 #include "actors/protocol/rules/job_image.h"
@@ -275,9 +274,7 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
     peer->has_fresh_step = false;
     for (size_t i = 0; i < report->tasks.count && news.tasks.count < NEWS_MAX; i++) {
         task_state_t state = report->tasks.items[i];
-        state.model.is_pinned &= cluster->version >= CLUSTER_VERSION_0_5; /* an older master drops it */
-        if (cluster->version < CLUSTER_VERSION_0_5 || !state.trained.progress ||
-            (uint64_t)state.trained.step_ms > TRAINED_MAX)
+        if (!state.trained.progress || (uint64_t)state.trained.step_ms > TRAINED_MAX)
             state.trained = (trained_t){0};
         else
             state.trained.step_ms += age_ms;

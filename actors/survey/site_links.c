@@ -1,7 +1,6 @@
 /*  site_links - decides when the links of sites are tested, and keeps the results */
 #include "actors/survey/site_links.h"
 
-#include "actors/protocol/messages/cluster_version.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -160,7 +159,7 @@ bool site_links_test (site_links_t *self, context_t *ctx, tables_txn_t *txn,
     if (self->series.step != SERIES_IDLE)
         return false;
     self->is_pending = false;
-    if (nodes->site_count < 2 || ledger_number (txn, LEDGER_CLUSTER_VERSION) < CLUSTER_VERSION_0_5)
+    if (nodes->site_count < 2)
         return false;
     for (size_t i = 0; i < nodes->site_count; i++)
         review_site (self, i, &review);

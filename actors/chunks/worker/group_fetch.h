@@ -7,7 +7,7 @@
 
     If the request ends with "-lean", the rank first gets the file without its optional region. The worker
     then renames the request to completing-PROGRESS-BELOW, replaces that copy by the whole file, and deletes
-    the request. Workers of release 0.5.0 ignore the ending.
+    the request.
 
     A failure that may pass never ends a request: the rank would begin the training again.
 */

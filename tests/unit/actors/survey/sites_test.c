@@ -44,8 +44,7 @@ static int setup (void **state)
                        "https://198.51.100.1:7443", .site = "hq"};
     assert_int_equal (COMMAND (&ledger, set_master, master), NEXUS_OK);
     assert_int_equal (COMMAND (&ledger, add_join_token, {.key = key_of (TOKEN), .uses = 1000}), 0);
-    /*  Links are tested only from the next version on. */
-    assert_int_equal (COMMAND (&ledger, set_cluster_version, CLUSTER_VERSION_0_4), NEXUS_OK);
+    assert_int_equal (COMMAND (&ledger, set_cluster_version, CLUSTER_VERSION), NEXUS_OK);
     return 0;
 }
 
@@ -415,7 +414,6 @@ static void begin_links (double up_mbit, double down_mbit)
     memset (&links, 0, sizeof (links));
     links.rates[0][0] = up_mbit;
     links.rates[0][1] = down_mbit;
-    assert_int_equal (COMMAND (&ledger, set_cluster_version, CLUSTER_VERSION), NEXUS_OK);
 }
 
 static void expect_uplink (const char *site, uint64_t mbit)
