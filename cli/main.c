@@ -265,15 +265,6 @@ static void move_options (int argc, char **argv)
     }
 }
 
-/*  Returns true for "token OPTIONS" with --root, which is the former name of "worker token". */
-static bool is_former_token (int argc, char **argv)
-{
-    bool root = false;
-    for (int i = 1; i < argc; i++)
-        root |= !strncmp (argv[i], "--root", 6) || !strncmp (argv[i], "-R", 2);
-    return root && !strcmp (argv[0], "token") && argv[1][0] == '-';
-}
-
 static int run (int argc, char **argv)
 {
     int words;
@@ -306,8 +297,6 @@ static int run (int argc, char **argv)
         completion_print (argc - 3, argv + 3);
         return 0;
     }
-    if (is_former_token (argc - 1, argv + 1))
-        return run_command (&command_former_token, argc - 2, argv + 2);
     const command_t *command = find_command (argc - 1, argv + 1, &words);
     /*  "master" is both a command and a group. If a word follows, it names a command of the
         group. */

@@ -80,7 +80,6 @@ extern const command_t command_worker_reload;
 extern const command_t command_worker_rotate;
 extern const command_t command_worker_remove;
 extern const command_t command_worker_token;
-extern const command_t command_former_token; /* not in the list of commands: "token" is a group */
 extern const command_t command_secret_set;
 extern const command_t command_secret_list;
 extern const command_t command_secret_remove;

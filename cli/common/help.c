@@ -92,9 +92,6 @@ help_text_t help_describe_option (const option_t *option)
     help_text_t help;
     char *text = help.text;
     int used = snprintf (text, sizeof (help), "%s", option->doc);
-    if (option->former)
-        used += snprintf (text + used, sizeof (help) - (size_t)used, " Former name: --%s.",
-                          option->former);
     if (option->def && *option->def)
         used += snprintf (text + used, sizeof (help) - (size_t)used, " Default: %s.", option->def);
     for (size_t i = 0; i < 2 && option->environment[i]; i++)

@@ -15,7 +15,7 @@ typedef struct {
     char text[1000];
 } help_text_t;
 
-/*  Returns the description of an option, with its former name, its default and its variables. */
+/*  Returns the description of an option, with its default and its variables. */
 help_text_t help_describe_option (const option_t *option);
 
 /*  Prints a description of nexus, and all commands. */

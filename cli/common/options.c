@@ -84,14 +84,14 @@ static int unknown (const option_t *table, const char *word, size_t size, nexus_
 
 static bool is_named (const char *known, const char *name, size_t size)
 {
-    return known && strlen (known) == size && memcmp (known, name, size) == 0;
+    return strlen (known) == size && memcmp (known, name, size) == 0;
 }
 
 /*  Returns the option's position in the table, or -1. */
 static int find_long (const option_t *table, const char *name, size_t size)
 {
     for (int i = 0; table[i].name; i++)
-        if (is_named (table[i].name, name, size) || is_named (table[i].former, name, size))
+        if (is_named (table[i].name, name, size))
             return i;
     return -1;
 }

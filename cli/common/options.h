@@ -34,7 +34,6 @@ typedef struct {
     uint64_t min, max;  /* of a number, or of a time in seconds; max 0: any text */
     bool is_time;       /* accepts units: 90, 90s, 5m, 1.5h */
     bool required;      /* on the command line or in the environment */
-    const char *former; /* its name in an earlier release, which is still accepted */
     bool is_secret;     /* replaced by stars in argv, which all users of the machine can read */
     bool refuses_empty; /* for an option with which an empty value would do harm */
 } option_t;

@@ -448,7 +448,7 @@ static int plan_array (fetch_t *self, nexus_error_t *error)
 /*  ---- the whole --------------------------------------------------------------------------- */
 
 /*  Adds the model as an entry that has arrived. A failure beside outputs is only a warning, because
-    scripts for earlier releases ask for the outputs alone. */
+    a script may want the outputs alone. */
 static int add_model (fetch_t *self, nexus_error_t *error)
 {
     const char *path = arena_printf (&self->arena, "%s/model.safetensors", self->dir_name);

@@ -17,8 +17,6 @@
 #include <sysexits.h>
 #include <unistd.h>
 
-#define FORMER "Options of earlier releases"
-
 static const option_t up_options[] = {
     {"masters", 'm', "N", .def = "3", .min = 1, .max = 9,
      .doc = "Start N masters, 1 to 9. Odd numbers are best."},
@@ -31,10 +29,6 @@ static const option_t up_options[] = {
     {"detach", 'D', .doc = "Return when the cluster is ready; run it in the background."},
     LOCAL_DIR_OPTION,
     ISOLATION_OPTIONS,
-    {"endpoint", 'e', "URL", .group = FORMER, .doc = "Has no effect."},
-    {"token", 0, "TOKEN", .group = FORMER, .doc = "Has no effect.", .is_secret = true},
-    {"authority", 0, "FILE", .group = FORMER, .doc = "Has no effect."},
-    {"patience", 0, "SECONDS", .group = FORMER, .doc = "Has no effect."},
     {0},
 };
 

@@ -81,8 +81,6 @@ static void put_option (page_t *self, const option_t *option)
         buffer_printf (out, ", `-%c`", option->letter);
     buffer_printf (out, " | ");
     put_cell (self, option->doc);
-    if (option->former)
-        buffer_printf (out, " Former name: `--%s`.", option->former);
     if (option->def && *option->def)
         buffer_printf (out, " Default: `%s`.", option->def);
     for (size_t i = 0; i < 2 && option->environment[i]; i++)
@@ -90,11 +88,11 @@ static void put_option (page_t *self, const option_t *option)
     buffer_printf (out, option->environment[0] ? ". |\n" : " |\n");
 }
 
-static void put_command (page_t *self, const char *heading, const command_t *command)
+static void put_command (page_t *self, const command_t *command)
 {
     buffer_t *out = &self->text;
     bool reaches_cluster = false, own = false;
-    buffer_printf (out, "### %s %s\n\n%s.\n\n", heading, command->name, command->summary);
+    buffer_printf (out, "### nexus %s\n\n%s.\n\n", command->name, command->summary);
     buffer_printf (out, "```\nnexus %s [OPTIONS]%s%s\n```\n\n", command->name,
                    command->arguments ? " " : "", command->arguments ? command->arguments : "");
     if (command->details)
@@ -122,8 +120,7 @@ static void put_commands (page_t *self)
                                 "environment, from a configuration file, or from the default. "
                                 "Every command has `--help`.\n\n");
     for (size_t i = 0; i < commands_count; i++)
-        put_command (self, "nexus", commands[i]);
-    put_command (self, "Former command: nexus", &command_former_token);
+        put_command (self, commands[i]);
     buffer_printf (&self->text, "### Cluster options\n\nCommands that send requests to a cluster "
                                 "have these options.\n\n"
                                 "| Option | Meaning |\n| --- | --- |\n");

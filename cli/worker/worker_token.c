@@ -6,9 +6,7 @@
 
 #include <stdio.h>
 
-/*  nexus token has all of these; nexus worker token lacks the first. */
 static const option_t options_table[] = {
-    {"root", 'R', "FILE", .doc = "Select this command. The file is not read."},
     {"site", 's', "SITE", .doc = "Put the workers that use the token into this site."},
     {"uses", 'u', "N", .def = "1", .min = 1, .max = 100000,
      .doc = "Let N workers join with the token."},
@@ -58,14 +56,6 @@ const command_t command_worker_token = {
                "it is used up or expires. nexus worker token > FILE creates a file that only "
                "its owner can read.",
     .example = "nexus worker token --site berlin > join-token",
-    .options = options_table + 1,
-    .run = run,
-};
-
-const command_t command_former_token = {
-    .name = "token",
-    .summary = "Former name of nexus worker token",
-    .example = "nexus token --root root.key > join-token",
     .options = options_table,
     .run = run,
 };

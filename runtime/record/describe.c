@@ -146,24 +146,12 @@ static json_t *field_schema (const record_field_t *field)
     return schema;
 }
 
-static json_t *former_schema (const record_field_t *field)
-{
-    json_t *schema = type_schema (field);
-    set (schema, "description", json_sprintf ("Former name of %s.", field->name));
-    set (schema, "deprecated", json_true ());
-    if (field->flags & RECORD_READONLY)
-        set (schema, "readOnly", json_true ());
-    return schema;
-}
-
 json_t *record_schema (const record_t *record)
 {
     json_t *properties = json_object (), *required = json_array ();
     for (size_t i = 0; i < record->field_count; i++) {
         const record_field_t *field = &record->fields[i];
         set (properties, field->name, field_schema (field));
-        if (field->former)
-            set (properties, field->former, former_schema (field));
         if (field->flags & RECORD_REQUIRED)
             json_array_append_new (required, json_string (field->name));
     }
@@ -223,10 +211,6 @@ static void reference_field (const record_field_t *field, buffer_t *out)
         buffer_printf (out, " Set by the cluster.");
     if (field->flags & RECORD_SECRET)
         buffer_printf (out, " Secret.");
-    if (field->former)
-        buffer_printf (out, " Former name: `%s`%s%s.", field->former,
-                       field->former_unit ? ", in " : "",
-                       field->former_unit ? field->former_unit : "");
     if (field->since)
         buffer_printf (out, " Since version %d.", field->since);
     buffer_append (out, " |\n", 3);

@@ -270,11 +270,6 @@ static bool load_signal (record_loader_t *self, const record_node_t *node, const
     return true;
 }
 
-static bool has_former_name (const record_field_t *field, const record_node_t *node)
-{
-    return field->former && node->key && strcmp (field->former, node->key) == 0;
-}
-
 /*  Returns whether a duration has no unit. Some tools mean seconds then, others milliseconds, so it
     is an error. Only the numbers of JSON are milliseconds, and text that is too large for them. */
 static bool lacks_unit (const record_field_t *field, const record_node_t *node)
@@ -288,14 +283,8 @@ static bool lacks_unit (const record_field_t *field, const record_node_t *node)
 static void load_scalar (record_loader_t *self, const record_field_t *field,
                          const record_node_t *node, const record_path_t *path, void *member)
 {
-    record_node_t with_unit = *node;
-    if (field->former_unit && has_former_name (field, node) && is_scalar (node)) {
-        with_unit.text = arena_printf (&self->scratch, "%s%s", node->text, field->former_unit);
-        with_unit.size = with_unit.text ? strlen (with_unit.text) : 0;
-        node = with_unit.text ? &with_unit : node;
-    }
     bool loaded = false;
-    if (lacks_unit (field, node) && !has_former_name (field, node)) {
+    if (lacks_unit (field, node)) {
         record_fault_at (self->faults, self->arena, path, node->line,
                          "%.20s has no unit: write %.20ss or %.20sms", node->text, node->text,
                          node->text);
@@ -552,31 +541,9 @@ static void load_missing (record_loader_t *self, const record_field_t *field, in
     record_check_default (field, member, path, line, self->arena, self->faults);
 }
 
-/*  The nodes that set a field: under its name, and under its former name. */
-typedef struct {
-    const record_node_t *present, *former;
-} given_t;
-
 static bool has_value (const record_node_t *node)
 {
     return node && node->kind != RECORD_NODE_NULL;
-}
-
-/*  Loads a field that already has a value under its other name. Our own JSON has both names, so
-    this is an error only if the values differ. */
-static void load_again (record_loader_t *self, const record_t *record, const record_field_t *field,
-                        const record_node_t *node, const record_path_t *path, const void *value)
-{
-    size_t faults = self->faults->count;
-    void *other = arena_alloc (&self->scratch, record->size);
-    if (!other)
-        return;
-    load_field (self, field, node, path, record_member_mutable (field, other));
-    if (self->faults->count == faults && !self->arena->failed &&
-        !record_field_equal (field, record_member (field, value), record_member (field, other)))
-        record_fault_at (self->faults, self->arena, path, node->key_line,
-                         "%s is the former name of %s, and their values differ: remove %s",
-                         field->former, field->name, field->former);
 }
 
 /*  Returns whether an entry at the top of a YAML document only holds anchors: its name begins with
@@ -589,8 +556,9 @@ static bool is_template (const record_t *record, const record_node_t *node,
             (node->aliased && !field_hint_find_nearest (record, node->key)));
 }
 
+/*  `given` has the node that sets each field, or NULL. */
 static void load_member (record_loader_t *self, const record_t *record, const record_node_t *node,
-                         const record_path_t *path, given_t *all, void *value)
+                         const record_path_t *path, const record_node_t **given, void *value)
 {
     const record_field_t *field =
         strlen (node->key) == node->key_size ? record_find_field (record, node->key) : NULL;
@@ -600,28 +568,23 @@ static void load_member (record_loader_t *self, const record_t *record, const re
                               &(record_path_t){path, clean_key (self, node), 0});
         return;
     }
-    bool former = has_former_name (field, node);
-    record_path_t step = {path, former ? field->former : field->name, 0};
-    given_t *given = &all[field - record->fields];
-    const record_node_t **same = former ? &given->former : &given->present;
+    record_path_t step = {path, field->name, 0};
+    const record_node_t **same = &given[field - record->fields];
     if (*same) {
         complain_twice (self, node, *same, &step);
         return;
     }
     *same = node;
-    if (!has_value (given->former) || !has_value (given->present)) {
-        if (has_value (node))
-            load_field (self, field, node, &step, record_member_mutable (field, value));
-    } else if (self->faults->count == self->faults_before && !self->arena->failed)
-        load_again (self, record, field, node, &step, value);
+    if (has_value (node))
+        load_field (self, field, node, &step, record_member_mutable (field, value));
 }
 
 /*  Returns whether the document gives the field with this name its default. */
-static bool spells_default (const record_t *record, const char *name, const given_t *given,
+static bool spells_default (const record_t *record, const char *name, const record_node_t **given,
                             const void *value)
 {
     const record_field_t *field = record_find_field (record, name);
-    return has_value (given[field - record->fields].present) &&
+    return has_value (given[field - record->fields]) &&
            record_field_is_default (field, record_member (field, value));
 }
 
@@ -649,7 +612,7 @@ static void load_record (record_loader_t *self, const record_t *record, const re
                          find_example (record, path), found);
         return;
     }
-    given_t *given = arena_alloc (&self->scratch, record->field_count * sizeof *given);
+    const record_node_t **given = arena_alloc (&self->scratch, record->field_count * sizeof *given);
     if (!given)
         return;
     for (const record_node_t *child = node->first; child; child = child->next)
@@ -657,16 +620,16 @@ static void load_record (record_loader_t *self, const record_t *record, const re
     for (size_t i = 0; i < record->field_count; i++) {
         const record_field_t *field = &record->fields[i];
         void *member = record_member_mutable (field, value);
-        if (has_value (given[i].present) || has_value (given[i].former))
+        if (has_value (given[i]))
             continue;
-        load_missing (self, field, given[i].present ? given[i].present->line : node->line,
+        load_missing (self, field, given[i] ? given[i]->line : node->line,
                       &(record_path_t){path, field->name, 0}, member);
         if (field->implied_by)
             *(bool *)member = spells_default (record, field->implied_by, given, value);
     }
     for (size_t i = 0; i < record->field_count; i++)
         if (record->fields[i].added)
-            settle_added_choice (record, &record->fields[i], given[i].present, value);
+            settle_added_choice (record, &record->fields[i], given[i], value);
 }
 
 int record_loader_finish (record_loader_t *self, const record_t *record, const record_node_t *root,

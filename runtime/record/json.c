@@ -123,9 +123,7 @@ static json_t *field_to_json (const record_field_t *field, const void *member, u
 /*  Returns whether the field is left out, because the reader may not know it. */
 static bool is_too_new (const record_field_t *field, const void *member, unsigned flags)
 {
-    return field->since >= 2 &&
-           (flags & RECORD_VERSION_1 ||
-            (flags & RECORD_REQUEST && record_field_is_default (field, member)));
+    return flags & RECORD_REQUEST && field->since >= 2 && record_field_is_default (field, member);
 }
 
 /*  Says a BOOL with .implied_by by writing the other field, or by leaving it out. */
@@ -154,15 +152,11 @@ json_t *record_to_json (const record_t *record, const void *value, unsigned flag
         const void *member = record_member (field, value);
         json_t *json =
             is_too_new (field, member, flags) ? NULL : field_to_json (field, member, flags);
-        if (!json)
-            continue;
-        json_object_set (object, field->name, json);
-        if (field->former && !(flags & (RECORD_VERSION_1 | RECORD_REQUEST)))
-            json_object_set (object, field->former, json);
-        json_decref (json);
+        if (json)
+            json_object_set_new (object, field->name, json);
     }
-    for (size_t i = 0; flags & RECORD_REQUEST && i < record->field_count; i++)
-        if (record->fields[i].implied_by)
+    for (size_t i = 0; i < record->field_count; i++)
+        if (flags & RECORD_REQUEST && record->fields[i].implied_by)
             imply (record, &record->fields[i], value, object);
         else if (record->fields[i].added)
             name_added_choice (&record->fields[i], object);

@@ -32,7 +32,7 @@ const record_field_t *record_find_field (const record_t *record, const char *nam
 {
     for (size_t i = 0; i < record->field_count; i++) {
         const record_field_t *field = &record->fields[i];
-        if (strcmp (field->name, name) == 0 || (field->former && strcmp (field->former, name) == 0))
+        if (strcmp (field->name, name) == 0)
             return field;
     }
     return NULL;

@@ -65,25 +65,19 @@
     fields appear as "***" unless the caller asks for them; a SECRET map shows its keys, with "***"
     for each value.
 
-    A field that was renamed keeps its former name:
-
-        F (UINT, grace_ms, _, .name = "grace", .former = "grace_ms", .unit = "ms", .doc = "...")
-
-    Documents may use either name, or both with the same value. Under the former name, a number
-    needs no unit. JSON output has both names.
-
     A default that a document writes out can mean more than one that it leaves out. A BOOL keeps that:
 
         F (BOOL, across_sites, _, .def = "false", .implied_by = "placement", .doc = "...")
 
     If a document lacks the BOOL, and gives the other field its default, the BOOL is true.
 
-    Older readers reject a new value of an enum. So a BOOL with its name carries it, beside a substitute:
+    Nodes of the release before reject a new value of an enum. So on the wire and on disk, a BOOL with
+    its name carries it, beside a substitute:
 
         F (ENUM, codec, data_codec, .added = "int2", .substitute = "int4", .doc = "...")
         F (BOOL, int2, _, .since = 5, .doc = "...")
 
-    Documents and requests may say "codec: int2". The struct and answers have "codec: int4" and "int2: true".
+    JSON says "codec: int2". The struct has "codec: int4" and "int2: true". Documents may have either form.
 */
 #pragma once
 
@@ -176,8 +170,6 @@ typedef struct {
     const char *unit;   /* "bytes", "ms": users write 4GiB, 30s (units.h); others only describe */
     const char *doc;    /* one line */
     int since;          /* the record's version that added the field; 0 = the first */
-    const char *former; /* its name in an earlier release; NULL: the same */
-    const char *former_unit; /* "s", "MiB": of a number under that name, if not .unit. Input only */
     const char *implied_by;  /* BOOL: the field whose default, if it is written out, sets it */
     const char *added;       /* ENUM: a further value in documents, and the BOOL that it sets */
     const char *substitute;  /* ENUM: the value that the field has then */
@@ -280,7 +272,7 @@ int record_choice_value (const record_choices_t *choices, const char *name);
 
 /*  ---- values ------------------------------------------------------------ */
 
-/*  Returns the field with this name or former name, or NULL. */
+/*  Returns the field with this name, or NULL. */
 const record_field_t *record_find_field (const record_t *record, const char *name);
 
 /*  Sets every field to its default, nested records too. */
@@ -357,12 +349,9 @@ enum {
     RECORD_SHOW_SECRETS = 1,   /* to JSON/YAML: show secrets (for files that only we read) */
     RECORD_ALLOW_READONLY = 2, /* from JSON/YAML of the cluster: accept READONLY and "***" */
     RECORD_IGNORE_UNKNOWN = 4, /* from JSON/YAML of the cluster: skip fields of newer versions */
-    /*  To JSON, for a reader that rejects what it does not know: leave out former names, and fields
-        with .since >= 2. */
-    RECORD_VERSION_1 = 8,
-    /*  To JSON, for a server that may be older: leave out former names, and fields with .since >= 2
-        that have their default. A BOOL with .implied_by is said through the other field. */
-    RECORD_REQUEST = 16
+    /*  To JSON, for a server that may be older: leave out fields with .since >= 2 that have their
+        default. A BOOL with .implied_by is said through the other field. */
+    RECORD_REQUEST = 8
 };
 
 /*  Checks limits, required fields and text of a value that was built by hand. */

@@ -34,7 +34,7 @@ RECORD_DEFINE (sample_point, 0, 0, "A point.", SAMPLE_POINT)
     F (INTS, shape, _, .max = 8)                                       \
     F (MAP, env, _, .flags = RECORD_SECRET, .max = 50)                 \
     F (RECORDS, trail, sample_point, .max = 30)                        \
-    F (UINT, wait, _, .unit = "ms", .former = "wait_ms")               \
+    F (UINT, wait, _, .unit = "ms")                                    \
     F (STRING, signal, _, .flags = RECORD_SIGNAL)
 RECORD_DECLARE (sample, SAMPLE)
 #define RECORD_SELF sample_t

@@ -84,8 +84,7 @@ has_metric new_place 1
 expect 65 'rule: expected unexplained_traffic, .* found "flap"' admin anomalies --rule flap
 expect 64 "--since" admin anomalies --since yesterday
 
-# Programs of older releases do not know the topic.
 expect 0 "anomaly w1 +new_place" admin events --tail 100
 expect 0 '"topic": ?"anomaly"' get "/api/v1/events?topic=anomaly"
 events=$(get "/api/v1/events?tail=1000")
-[[ $events == *'"worker"'* && $events != *'"anomaly"'* ]] || fail "an older client gets: $events"
+[[ $events == *'"worker"'* && $events == *'"anomaly"'* ]] || fail "a query without a topic gets: $events"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What each release has stored opens whole, and what was written for it keeps working. tests/releases/store has made
+# What each release has stored opens whole. tests/releases/store has made
 # the archives. Of 0.3.0 and later releases, only some trainings with PyTorch continue, unless ALL_TRAININGS is set.
 # FROM_RELEASE=COMMIT tries only that release.
 # shellcheck source=tests/topologies/lib.sh
@@ -40,13 +40,14 @@ api() {
 contains() {
     /usr/bin/python3 -c '
 import json, sys
+RENAMED = {"max_runtime_ms": "max_runtime", "grace_ms": "grace", "delay_ms": "delay", "chunk_bytes": "chunk_size"}
 def check(path, then, now):
     if path == ".users":  # the list has the admin only while it has jobs
         then, now = ({user["name"]: user for user in users if user["name"] != "admin"} for users in (then, now))
     if isinstance(then, (dict, list)):
         for key in then if isinstance(then, dict) else range(len(then)):
             if key not in sys.argv[2:] and f"{path}.{key}" not in (".index", ".models.index"):
-                check(f"{path}.{key}", then[key], now[key])
+                check(f"{path}.{key}", then[key], now[RENAMED.get(key, key)])
     elif then != now:
         sys.exit(f"{path} is {now!r}, and was {then!r}")
 check("", json.load(open(sys.argv[1])), json.load(sys.stdin))' "$@" || fail "$release: $1 differs"
@@ -170,31 +171,12 @@ check_trainings() {
     [ ! -e said/array.txt ] || check_secrets "$(cat said/array.txt)" # it has waited for half-3
 }
 
-check_former_names() {
-    expect 0 '^hello-' "$nexus" job submit said/hello.yaml
-    expect 0 '^nexus-join-' "$nexus" token --root "$dir/root.key" --uses 2 --valid 60
-    expect 0 '"uses":3' api tokens -d "{\"key\": \"$(printf 'ab%.0s' $(seq 32))\", \"uses\": 3, \"valid_ms\": 60000}"
-    expect 0 '"hash"' api 'backups?stale=true' -X POST
-    expect 0 'hello world' api 'jobs/hello-1/logs?wait_ms=10'
-    expect 0 '"enrolled_ms".*"heard_ms_ago"' api workers
-    # The command of version 0.1.0 rejects every field that it does not know.
-    for accept in application/json application/x-ndjson text/event-stream; do
-        expect 0 '"max_runtime_ms":60000' api jobs/hello-1 -H "Accept: $accept"
-        api jobs/hello-1 -H "Accept: $accept" -A nexus/0.1.0 | grep -oE '"[a-z_]+":' | sort -u >said/keys
-        grep -q '"max_runtime"' said/keys || fail "no answer for nexus/0.1.0"
-        expect 1 '^$' grep -vxFf <(tar -xOf "$root/tests/releases/7317fe0/cluster.tar.xz" said/hello.json | grep -oE '"[a-z_]+":') said/keys
-    done
-}
-
 for archive in "$root"/tests/releases/${FROM_RELEASE:-*}/cluster.tar.xz; do
     release=$(basename "$(dirname "$archive")")
 
     echo "$release: the directories"
     unpack
     if [ -d cluster/w1/aggregators ]; then saved=20; else saved=0; fi
-    printf '%s\n' 'election_ms_min: 200' 'election_ms_max: 9000' 'lost_after_ms: 20000' 'snapshot_seconds: 5' \
-        'snapshot_log_mib: 64' 'snapshot_mib_per_second: 8' >>cluster/m1/master.yaml
-    echo 'heartbeat_ms: 250' >>cluster/w1/worker.yaml
     start paced-14 resumed-13 replica-7 ddp-8 learn-4 elastic-5
     check_ledger
     [ ! -e said/first_sample.txt ] ||
@@ -202,7 +184,6 @@ for archive in "$root"/tests/releases/${FROM_RELEASE:-*}/cluster.tar.xz; do
     check_trainings
     [[ -e said/models.sha256 && -z ${ALL_TRAININGS:-} ]] || check_resume
     check_large_resume large-15
-    check_former_names
     stop
 
     echo "$release: the Raft log alone, and the masters' copies of checkpoints"

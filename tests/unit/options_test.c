@@ -13,7 +13,7 @@ static const option_t table[] = {
     {"follow", 'f', .doc = "Go on."},
     {"rank", 'r', "N", .def = "3", .min = 1, .max = 10, .doc = "Which."},
     {"timeout", 0, "SECONDS", .def = "0", .max = 60, .is_time = true, .doc = "How long."},
-    {"token", 0, "TEXT", .former = "ticket", .doc = "Who."},
+    {"token", 0, "TEXT", .doc = "Who."},
     {"password", 'p', "TEXT", .doc = "What.", .is_secret = true},
     {0},
 };
@@ -45,14 +45,6 @@ static void test_options_and_arguments_may_mix (void **state)
     assert_false (options_help (options));
     options_destroy (&options);
     assert_null (options);
-}
-
-static void test_a_former_name_sets_the_option (void **state)
-{
-    (void)state;
-    options_t *options = PARSE (NULL, "--ticket=x");
-    assert_string_equal (options_text (options, "token"), "x");
-    options_destroy (&options);
 }
 
 /*  Other users can read the arguments of a process. */
@@ -215,7 +207,6 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_options_and_arguments_may_mix),
-        cmocka_unit_test (test_a_former_name_sets_the_option),
         cmocka_unit_test (test_secrets_do_not_stay_in_the_arguments),
         cmocka_unit_test (test_the_command_line_overrides_the_environment),
         cmocka_unit_test (test_a_wrong_option_is_named),

@@ -10,7 +10,7 @@
 
 /* clang-format off */
 #define PAUSE(F) \
-    F (UINT, grace_ms, _, .name = "grace", .former = "grace_ms", .def = "10s", .unit = "ms", .doc = "Time.") \
+    F (UINT, grace_ms, _, .name = "grace", .def = "10s", .unit = "ms", .doc = "Time.") \
     F (UINT, tries, _, .since = 2, .def = "3", .doc = "Tries.")
 RECORD_DECLARE (pause, PAUSE)
 #define RECORD_SELF pause_t
@@ -18,7 +18,7 @@ RECORD_DEFINE (pause, 0, 0, "A pause.", PAUSE)
 #undef RECORD_SELF
 
 #define PLAN(F) \
-    F (STRING, name, _, .former = "title", .flags = RECORD_REQUIRED, .since = 1, .doc = "Name.") \
+    F (STRING, name, _, .flags = RECORD_REQUIRED, .since = 1, .doc = "Name.") \
     F (RECORDS, pauses, pause, .max = 100000, .doc = "Pauses.")
 RECORD_DECLARE (plan, PLAN)
 #define RECORD_SELF plan_t
@@ -55,40 +55,24 @@ static const char *write_plan (unsigned flags)
     return copy;
 }
 
-static void test_a_former_name_is_read (void **state)
+static void test_a_renamed_field_gets_its_new_name_as_a_hint (void **state)
 {
     (void)state;
-    assert_string_equal (read_plan ("{title: a, pauses: [{grace_ms: 1500}]}", 0), "");
-    assert_string_equal (plan.name, "a");
-    assert_int_equal (plan.pauses.items[0].grace_ms, 1500);
+    const char *said = read_plan ("{name: a, pauses: [{grace_ms: 1500}]}", 0);
+    assert_non_null (strstr (said, "pauses[0].grace_ms: unknown field"));
+    assert_non_null (strstr (said, "did you mean \"grace\""));
     assert_non_null (strstr (read_plan ("{name: a, pauses: [{grace: 1500}]}", 0), "no unit"));
 }
 
-static void test_both_names_must_agree (void **state)
-{
-    (void)state;
-    assert_string_equal (read_plan ("{name: a, pauses: [{grace: 2s, grace_ms: 2000}]}", 0), "");
-    assert_non_null (
-        strstr (read_plan ("title: a\nname: b", 0),
-                "f:2: name: title is the former name of name, and their values differ"));
-    assert_non_null (strstr (read_plan ("{title: a, name: a, title: a}", 0), "given twice"));
-}
-
-static void test_each_reader_gets_what_it_knows (void **state)
+static void test_a_request_lacks_new_fields_that_have_their_default (void **state)
 {
     (void)state;
     assert_string_equal (read_plan ("{name: a, pauses: [{grace: 1s}, {tries: 4}]}", 0), "");
-    const char *all = write_plan (0);
-    assert_string_equal (all, "{\"name\":\"a\",\"title\":\"a\",\"pauses\":["
-                              "{\"grace\":1000,\"grace_ms\":1000,\"tries\":3},"
-                              "{\"grace\":10000,\"grace_ms\":10000,\"tries\":4}]}");
-    assert_string_equal (write_plan (RECORD_VERSION_1),
-                         "{\"name\":\"a\",\"pauses\":[{\"grace\":1000},{\"grace\":10000}]}");
+    assert_string_equal (write_plan (0), "{\"name\":\"a\",\"pauses\":[{\"grace\":1000,\"tries\":3},"
+                                         "{\"grace\":10000,\"tries\":4}]}");
     assert_string_equal (
         write_plan (RECORD_REQUEST),
         "{\"name\":\"a\",\"pauses\":[{\"grace\":1000},{\"grace\":10000,\"tries\":4}]}");
-    assert_string_equal (read_plan (all, 0), "");
-    assert_string_equal (write_plan (0), all);
 }
 
 static void test_unknown_fields_are_skipped_on_request (void **state)
@@ -116,29 +100,14 @@ static void test_an_answer_may_have_more_values_than_a_request (void **state)
     json_decref (json);
 }
 
-static void test_descriptions_show_the_former_name (void **state)
-{
-    (void)state;
-    json_t *schema = record_schema (&pause_record);
-    json_t *former = json_object_get (json_object_get (schema, "properties"), "grace_ms");
-    assert_true (json_is_true (json_object_get (former, "deprecated")));
-    json_decref (schema);
-    buffer_t page = {0};
-    record_reference (&pause_record, &page);
-    buffer_append (&page, "", 1);
-    assert_non_null (strstr ((const char *)page.data, "Former name: `grace_ms`."));
-    buffer_free (&page);
-}
-
 int main (void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_teardown (test_a_former_name_is_read, teardown),
-        cmocka_unit_test_teardown (test_both_names_must_agree, teardown),
-        cmocka_unit_test_teardown (test_each_reader_gets_what_it_knows, teardown),
+        cmocka_unit_test_teardown (test_a_renamed_field_gets_its_new_name_as_a_hint, teardown),
+        cmocka_unit_test_teardown (test_a_request_lacks_new_fields_that_have_their_default,
+                                   teardown),
         cmocka_unit_test_teardown (test_unknown_fields_are_skipped_on_request, teardown),
         cmocka_unit_test_teardown (test_an_answer_may_have_more_values_than_a_request, teardown),
-        cmocka_unit_test_teardown (test_descriptions_show_the_former_name, teardown),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

@@ -9,7 +9,7 @@
 
 enum {
     ENTRY_BYTES = 128, /* of an entry of the list, besides its path and its chunks */
-    NOTICE_BYTES = 1024,
+    HEAD_BYTES = 1024, /* of the list, besides its entries */
     LINE_BYTES = 200, /* of the texts of kept_outputs */
     NAMES_BYTES = 100,
     FLUSH_MS = 60000, /* the kernel has written the files by then, so a flush is quick */
@@ -96,7 +96,7 @@ static int choose (upload_t *upload, int64_t now_ms, nexus_error_t *error)
 /*  Returns how long the list is at most, without the names of chunks. */
 static uint64_t count_list (const upload_t *upload)
 {
-    uint64_t bytes = NOTICE_BYTES;
+    uint64_t bytes = HEAD_BYTES;
     for (size_t i = 0; i < upload->entries.count; i++) {
         const bundle_file_t *entry = &upload->entries.items[i];
         bytes += ENTRY_BYTES + strlen (entry->path) + (entry->text ? strlen (entry->text) : 0);
@@ -209,7 +209,7 @@ static int store_kept (outputs_t *self, int64_t now_ms, nexus_error_t *error)
                              .why = clip (self->why_kept, LINE_BYTES, &upload->arena)};
     for (size_t i = 0; i < upload->outgoing.files.count; i++) {
         source_t *source = &upload->outgoing.files.items[i];
-        source->kept |= !strcmp (source->entry->path, KEPT_NOTICE);
+        source->kept |= !strcmp (source->entry->path, KEPT_NOTICE); /* readers would skip it */
         if (!source->kept)
             continue;
         *array_add (&entries) = *source->entry;
@@ -230,8 +230,8 @@ static int store_kept (outputs_t *self, int64_t now_ms, nexus_error_t *error)
     return rc;
 }
 
-/*  Replaces the files that stay by notes, and adds the notice for clients that read no notes. */
-static int add_notes (upload_t *upload, bundle_entries_t *entries, nexus_error_t *error)
+/*  Replaces the files that stay by notes. */
+static void add_notes (upload_t *upload, bundle_entries_t *entries)
 {
     const kept_outputs_t *kept = &upload->result.kept;
     const char *note =
@@ -246,23 +246,6 @@ static int add_notes (upload_t *upload, bundle_entries_t *entries, nexus_error_t
                                 .text = note,
                                 .age = source->entry->age};
     }
-    const bundle_file_t *same =
-        bundle_find (entries->items, entries->count, KEPT_NOTICE, strlen (KEPT_NOTICE));
-    if (same && bundle_is_content (same))
-        return 0;
-    const char *text = arena_printf (
-        &upload->arena,
-        "Outputs are missing here, because %s.\n%s.\nThis client is too old to get them. Upgrade "
-        "Nexus, and run: nexus job fetch %s\n",
-        kept->why, kept_describe (kept, upload->space->args->name, &upload->arena),
-        upload->order->job_id);
-    record_key_t name = chunk_name (text, strlen (text));
-    *array_add (entries) = (bundle_file_t){
-        .path = KEPT_NOTICE,
-        .mode = 0644,
-        .size = strlen (text),
-        .chunks = {arena_copy (&upload->arena, &name, sizeof (name)), sizeof (name)}};
-    return outgoing_add_chunk (&upload->outgoing, &name, text, strlen (text), error);
 }
 
 static int list (upload_t *upload, int64_t now_ms, nexus_error_t *error)
@@ -287,11 +270,10 @@ static int list (upload_t *upload, int64_t now_ms, nexus_error_t *error)
     entries.capacity = entries.count + 1;
     entries.items = memory_new (entries.capacity * sizeof (bundle_file_t));
     memcpy (entries.items, upload->entries.items, entries.count * sizeof (bundle_file_t));
-    int rc = self->why_kept ? add_notes (upload, &entries, error) : 0;
-    if (!rc) {
-        bundle_t bundle = bundle_of_entries (&entries, &upload->arena);
-        rc = bundle_encode (&bundle, outgoing_add_chunk, &upload->outgoing, &result->bundle, error);
-    }
+    if (self->why_kept)
+        add_notes (upload, &entries);
+    bundle_t bundle = bundle_of_entries (&entries, &upload->arena);
+    int rc = bundle_encode (&bundle, outgoing_add_chunk, &upload->outgoing, &result->bundle, error);
     array_free (&entries);
     return rc ? -1 : 1;
 }

@@ -14,7 +14,7 @@ typedef struct {
 static int read_topics (call_t *call, const event_query_t *query, unsigned *ret_topics)
 {
     const char *text = query->topic;
-    *ret_topics = *text ? 0 : query->all_topics ? ~0u : EVENT_FIRST_TOPICS;
+    *ret_topics = *text ? 0 : ~0u;
     while (*text) {
         char name[32];
         size_t size = strcspn (text, ",");

@@ -86,7 +86,7 @@ export async function followEvents() {
     }
     try {
       const query = next === undefined ? "tail=1" : `after=${next}&wait=${WAIT_MS}&limit=1000`;
-      const list = await get(`/api/v1/events?all_topics=true&${query}`, { wait: WAIT_MS });
+      const list = await get(`/api/v1/events?${query}`, { wait: WAIT_MS });
       setConnected(true);
       next = list.next;
       if (list.events.length) tell(list.events);

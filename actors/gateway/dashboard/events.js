@@ -42,7 +42,7 @@ export function Events({ topic = "all" }) {
   const [{ events, error }, setState] = useState({});
   useEffect(() => {
     setState({});
-    const query = topic === "all" ? "&all_topics=true" : `&topic=${topic}`;
+    const query = topic === "all" ? "" : `&topic=${topic}`;
     get(`/api/v1/events?tail=${SHOWN_MAX}${query}`).then(
       (list) =>
         setState(({ events: newer = [] }) => ({

@@ -5,7 +5,7 @@ import { readBundle, readFile } from "./files.js";
 import { bytes, date } from "./format.js";
 import { Cut, Empty, Fault, html, Table } from "./ui.js";
 
-const KEPT_NOTICE = "MORE-OUTPUTS-ON-WORKER.txt"; // for old clients: actors/protocol/messages/kept.h
+const KEPT_NOTICE = "MORE-OUTPUTS-ON-WORKER.txt"; // actors/protocol/messages/kept.h
 
 export const isZero = (key) => !key || /^0+$/.test(key);
 

@@ -123,7 +123,7 @@ function Card({ job }) {
 function useRecent() {
   const [events, setEvents] = useState();
   useEffect(() => {
-    get("/api/v1/events?all_topics=true&tail=12").then(
+    get("/api/v1/events?tail=12").then(
       (list) => setEvents((old) => merge(list.events, old ?? [])),
       () => {},
     );

@@ -248,19 +248,6 @@ static void read_headers (http_exchange_t *self, void *input)
 
 /*  ---- the call ------------------------------------------------------------------------------- */
 
-/*  POST /api/v1/tokens formerly added a join token. Such a request still does: it has a key, which
-    a request for an API token never has. */
-static const operation_t *find_former (const http_exchange_t *self, const operation_t *operation)
-{
-    const record_bytes_t *body = &self->request.body;
-    if (strcmp (operation->name, "createToken") != 0 || !body->size)
-        return operation;
-    json_t *json = json_loadb ((const char *)body->data, body->size, 0, NULL);
-    bool former = json_object_get (json, "key") && !json_object_get (json, "name");
-    json_decref (json);
-    return former ? routes_find ("POST", "/api/v1/workers/tokens", NULL, NULL) : operation;
-}
-
 /*  Finds the operation and checks the role. Returns false if the response is complete. */
 static bool find_operation (http_exchange_t *self)
 {
@@ -278,7 +265,6 @@ static bool find_operation (http_exchange_t *self)
         return http_exchange_refuse (self, 405, "invalid", "%.100s does not take %.16s, only %s",
                                      request->path, request->method, allow);
     }
-    operation = find_former (self, operation);
     if (operation_check_role (operation, request->role, request->user, &error))
         return respond_code (self, error.code, error.text);
     route_init (&self->route, operation);
@@ -406,15 +392,6 @@ static void continue_download (http_exchange_t *self, const model_file_piece_t *
     prepare_next_call (self);
 }
 
-/*  Returns the flags for record_to_json. The command of version 0.1.0 rejects an answer with a field
-    that it does not know. */
-static unsigned json_flags (const http_exchange_t *self)
-{
-    bool strict = strcmp (find_header (self, "user-agent"), "nexus/0.1.0") == 0;
-    return (self->request.role == API_ADMIN ? RECORD_SHOW_SECRETS : 0U) |
-           (strict ? RECORD_VERSION_1 : 0U);
-}
-
 static void respond_output (http_exchange_t *self, const record_bytes_t *encoded)
 {
     const route_form_t *form = self->route.form;
@@ -432,7 +409,7 @@ static void respond_output (http_exchange_t *self, const record_bytes_t *encoded
         http_exchange_refuse (self, 500, "corrupt", "the answer cannot be read: %s", error.text);
         return;
     }
-    unsigned flags = json_flags (self);
+    unsigned flags = self->request.role == API_ADMIN ? RECORD_SHOW_SECRETS : 0;
     if (self->stream) {
         respond_piece (self, output, flags);
         return;

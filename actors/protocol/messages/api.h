@@ -204,7 +204,7 @@ RECORD_DECLARE (job_list, JOB_LIST)
     F (STRING, topic, _, .max = 200, .doc = "Only events with these topics, separated by commas.") \
     F (STRING, name, _, .max = 63, .doc = "Only events of this job or worker.") \
     F (UINT, wait_ms, _, .name = "wait", .max = 30000, .unit = "ms", .doc = "If there are none, wait this long for one.") \
-    F (BOOL, all_topics, _, .since = 2, .doc = "Without topic: also anomaly, site and the topics of later releases. The Python client sets it unless you do.")
+    F (BOOL, all_topics, _, .since = 2, .doc = "Only masters of 0.6.0 read it: without it and without topic, they leave out anomaly, site and scaling.")
 RECORD_DECLARE (event_query, EVENT_QUERY)
 #define EVENT_LIST(F) \
     F (RECORDS, events, event, .max = 50000, .doc = "In the order in which they happened.") \
@@ -294,7 +294,7 @@ RECORD_DECLARE (job_detail, JOB_DETAIL)
     F (INT, attempt, _, .def = "-1", .min = -1, .max = 1000000, .doc = "Which run of it; -1: the newest.") \
     F (UINT, offset, _, .unit = "bytes", .doc = "Where to begin.") \
     F (UINT, max, _, .def = "64KiB", .min = 1, .max = 1048576, .unit = "bytes", .doc = "How much at most.") \
-    F (UINT, wait_ms, _, .name = "wait", .max = 30000, .unit = "ms", .former = "wait_ms", .doc = "How long to wait for more.") \
+    F (UINT, wait_ms, _, .name = "wait", .max = 30000, .unit = "ms", .doc = "How long to wait for more.") \
     F (INT, tail, _, .def = "-1", .min = -1, .doc = "Begin at most this many lines before the end, not at offset. -1: no such limit.") \
     F (INT, since_ms, _, .name = "since", .unit = "ms since 1970", .doc = "Begin with the first line from this time on, not at offset. 0: no such limit.")
 RECORD_DECLARE (log_query, LOG_QUERY)
@@ -413,7 +413,7 @@ RECORD_DECLARE (worker_name, WORKER_NAME)
 #define WORKER_STATUS(F) \
     F (RECORD, worker, worker, .doc = "The worker.") \
     F (BOOL, alive, _, .doc = "It sends heartbeats.") \
-    F (UINT, last_contact_ms, _, .unit = "ms", .former = "heard_ms_ago", .doc = "Time since the last heartbeat. 0 with alive false: there was none.") \
+    F (UINT, last_contact_ms, _, .unit = "ms", .doc = "Time since the last heartbeat. 0 with alive false: there was none.") \
     F (REAL, load, _, .doc = "Its load average over a minute, as last reported.") \
     F (UINT, tasks, _, .doc = "Ranks that are placed on it.") \
     F (UINT, shards, _, .doc = "Aggregators that are placed on it.") \
@@ -442,7 +442,7 @@ RECORD_DECLARE (worker_list, WORKER_LIST)
     F (ENUM, state, master_role, .flags = RECORD_COLUMN, .doc = "leader or follower. unknown: the leader has no contact to it, or there is no leader.") \
     F (UINT, match, _, .flags = RECORD_COLUMN, .doc = "Last log index on its disk, as known by the leader.") \
     F (UINT, lag, _, .flags = RECORD_COLUMN, .doc = "Entries that it lacks.") \
-    F (INT, last_contact_ms, _, .unit = "ms", .flags = RECORD_COLUMN, .former = "heard_ms_ago", .doc = "Since its last answer to the leader; -1: none.") \
+    F (INT, last_contact_ms, _, .unit = "ms", .flags = RECORD_COLUMN, .doc = "Since its last answer to the leader; -1: none.") \
     F (BOOL, leaving, _, .doc = "It votes until the change that is under way is done.") \
     F (STRING, endpoint, _, .flags = RECORD_COLUMN, .max = 200, .doc = "tcp://ADDRESS:PORT of its link.") \
     F (STRING, api, _, .flags = RECORD_COLUMN, .max = 200, .doc = "https://ADDRESS:PORT of its API.") \
@@ -489,7 +489,7 @@ RECORD_DECLARE (remove_request, REMOVE_REQUEST)
     F (KEY, key, _, .flags = RECORD_REQUIRED, .doc = "Public key of the token.") \
     F (STRING, site, _, .max = 63, .doc = "Site that its bearers join; empty: any.") \
     F (UINT, uses, _, .def = "1", .min = 1, .max = 100000, .doc = "Nodes that may join with it.") \
-    F (UINT, valid_ms, _, .name = "valid", .def = "1h", .min = 1000, .max = 31536000000, .unit = "ms", .former = "valid_ms", .doc = "How long it holds.")
+    F (UINT, valid_ms, _, .name = "valid", .def = "1h", .min = 1000, .max = 31536000000, .unit = "ms", .doc = "How long it holds.")
 RECORD_DECLARE (join_token_request, JOIN_TOKEN_REQUEST)
 
 /*  ---- tokens for the API ------------------------------------------------------- */

@@ -90,7 +90,7 @@ RECORD_DECLARE (protection, PROTECTION)
     F (STRING, lane, _, .max = 200, .doc = "Endpoint of its data lane, tcp://ADDRESS:PORT; empty: it hosts no aggregators.") \
     F (MAP, labels, _, .max = 64, .doc = "As its configuration says.") \
     F (BYTES, certificate, _, .max = 1024, .doc = "Its membership, signed by the cluster's root.") \
-    F (INT, joined_ms, _, .unit = "ms since 1970", .former = "enrolled_ms", .doc = "When it joined.") \
+    F (INT, joined_ms, _, .unit = "ms since 1970", .doc = "When it joined.") \
     F (UINT, session, _, .doc = "Of its present run, chosen by it at random; another one means that it was started anew and has lost what it ran.") \
     F (BOOL, drain, _, .doc = "An operator has taken it out of service; kept while it is lost.") \
     F (STRING, address, _, .since = 1, .max = 255, .doc = "Address at which ranks on other workers reach those on this one.") \

@@ -68,15 +68,15 @@ RECORD_DECLARE (tunnel_config, TUNNEL_CONFIG)
     F (BOOL, join, _, .doc = "true: this master joins an existing cluster. At its first start it waits for nexus master add. false: its first start creates a new cluster with the masters above.") \
     F (STRING, root, _, .flags = RECORD_REQUIRED, .max = 1024, .doc = "File of the cluster's root key.") \
     F (RECORD, api, api_config, .doc = "The HTTPS API.") \
-    F (UINT, election_ms_min, _, .name = "election_timeout_min", .def = "150ms", .min = 20, .max = 60000, .unit = "ms", .former = "election_ms_min", .doc = "Lower limit of the election timeout, which follows the measured times of network and disk. After one to two timeouts without a message of the leader, a master starts an election.") \
-    F (UINT, election_ms_max, _, .name = "election_timeout_max", .def = "10s", .min = 20, .max = 60000, .unit = "ms", .former = "election_ms_max", .doc = "And never longer.") \
+    F (UINT, election_ms_min, _, .name = "election_timeout_min", .def = "150ms", .min = 20, .max = 60000, .unit = "ms", .doc = "Lower limit of the election timeout, which follows the measured times of network and disk. After one to two timeouts without a message of the leader, a master starts an election.") \
+    F (UINT, election_ms_max, _, .name = "election_timeout_max", .def = "10s", .min = 20, .max = 60000, .unit = "ms", .doc = "And never longer.") \
     F (UINT, snapshot_entries, _, .def = "100000", .min = 10, .doc = "Log entries after which the ledger is copied, and the log shortened.") \
-    F (UINT, snapshot_interval_ms, _, .name = "snapshot_interval", .def = "10s", .max = 86400000, .unit = "ms", .former = "snapshot_seconds", .former_unit = "s", .doc = "At least so long after the last time: under a heavy load copies would follow each other otherwise.") \
-    F (UINT, snapshot_log_bytes, _, .name = "snapshot_log_size", .def = "1GiB", .min = 1048576, .max = 8589934592, .unit = "bytes", .former = "snapshot_log_mib", .former_unit = "MiB", .doc = "Size of the log from which on that happens, however few the entries, or soon after the last time.") \
-    F (UINT, snapshot_bytes_per_second, _, .name = "snapshot_bandwidth", .def = "32MiB", .min = 1048576, .max = 10485760000, .unit = "bytes", .former = "snapshot_mib_per_second", .former_unit = "MiB", .doc = "What copies may take of this master's network, per second.") \
+    F (UINT, snapshot_interval_ms, _, .name = "snapshot_interval", .def = "10s", .max = 86400000, .unit = "ms", .doc = "At least so long after the last time: under a heavy load copies would follow each other otherwise.") \
+    F (UINT, snapshot_log_bytes, _, .name = "snapshot_log_size", .def = "1GiB", .min = 1048576, .max = 8589934592, .unit = "bytes", .doc = "Size of the log from which on that happens, however few the entries, or soon after the last time.") \
+    F (UINT, snapshot_bytes_per_second, _, .name = "snapshot_bandwidth", .def = "32MiB", .min = 1048576, .max = 10485760000, .unit = "bytes", .doc = "What copies may take of this master's network, per second.") \
     F (RECORD, files, files_config, .doc = "The files and outputs of jobs.") \
     F (ENUM, durability, durability, .def = "journaled", .doc = "How the log reaches the disk, always safe. journaled: one flush a write, of a small file in front of LMDB; pipelined: LMDB only, one flush a write under load, two otherwise; strict: two.") \
-    F (UINT, lost_ms_min, _, .name = "lost_after_min", .def = "3s", .min = 100, .max = 3600000, .unit = "ms", .former = "lost_after_ms", .doc = "Silence after which a worker is lost. The masters fit it to each worker's round trips, but it is never shorter; a third of it if the connection broke.") \
+    F (UINT, lost_ms_min, _, .name = "lost_after_min", .def = "3s", .min = 100, .max = 3600000, .unit = "ms", .doc = "Silence after which a worker is lost. The masters fit it to each worker's round trips, but it is never shorter; a third of it if the connection broke.") \
     F (UINT, lost_ms_max, _, .name = "lost_after_max", .def = "1m", .min = 100, .max = 3600000, .unit = "ms", .doc = "And never longer.") \
     F (UINT, unreachable_ms, _, .name = "unreachable_timeout", .def = "15m", .max = 2592000000, .unit = "ms", .doc = "When more than half of the workers of a site, or of the cluster, fall silent together, the masters suspect the network: these workers are unreachable, and count as lost only after this time. 0: at once.") \
     F (UINT, workers_max, _, .name = "max_workers", .max = 1000000, .doc = "No more workers than this may join. Use the same value on all masters. 0: no limit.") \
@@ -130,7 +130,7 @@ RECORD_DECLARE (task_files_config, TASK_FILES_CONFIG)
     F (MAP, labels, _, .max = 64, .doc = "Free text for users and programs.") \
     F (RECORD, tasks, tasks_config, .doc = "The user of tasks, the files that they can see, and their memory.") \
     F (RECORD, files, task_files_config, .doc = "The files of jobs.") \
-    F (UINT, heartbeat_ms, _, .name = "heartbeat_interval", .def = "500ms", .min = 10, .max = 60000, .unit = "ms", .former = "heartbeat_ms", .doc = "It reports to the masters at least so often. A cluster of more than 1,000 workers may ask for a longer interval.") \
+    F (UINT, heartbeat_ms, _, .name = "heartbeat_interval", .def = "500ms", .min = 10, .max = 60000, .unit = "ms", .doc = "It reports to the masters at least so often. A cluster of more than 1,000 workers may ask for a longer interval.") \
     F (RECORD, log, log_config, .doc = "Log.") \
     F (RECORD, output, output_config, .doc = "The output of ranks.") \
     F (STRINGS, master_urls, _, .since = 2, .max = 9, .doc = "Further addresses at which the worker tries each master: https://HOST:PORT. nexus worker --master URL writes the one by which it has joined.") \

@@ -114,7 +114,7 @@ RECORD_ENUM (raft_view_state, RAFT_VIEW_STATES)
     F (UINT, in_flight_bytes, _, .unit = "bytes", .doc = "Entries in them.") \
     F (UINT, round_trip_us, _, .unit = "us", .flags = RECORD_COLUMN, .doc = "Of the last 256 measured heartbeats: p50. 0: not measured. None counts for more than the election timeout.") \
     F (UINT, round_trip_p99_us, _, .unit = "us", .flags = RECORD_COLUMN, .doc = "p99.") \
-    F (INT, last_contact_ms, _, .unit = "ms", .flags = RECORD_COLUMN, .former = "heard_ms_ago", .doc = "Since its last answer to a heartbeat; -1: never.") \
+    F (INT, last_contact_ms, _, .unit = "ms", .flags = RECORD_COLUMN, .doc = "Since its last answer to a heartbeat; -1: never.") \
     F (BOOL, refused, _, .doc = "Its log is not the one that the cluster knows, so its messages are ignored.")
 RECORD_DECLARE (raft_peer_view, RAFT_PEER_VIEW)
 

@@ -17,9 +17,6 @@ enum { EVENTS_MAX = 50000 };
     E (EVENT_SCALING, "scaling") /* the document of scaling.h has changed */
 RECORD_ENUM (event_topic, EVENT_TOPICS)
 
-/*  The topics that programs of release 7317fe0 know. The API returns others only if it is asked to. */
-enum { EVENT_FIRST_TOPICS = 1 << EVENT_JOB | 1 << EVENT_RANK | 1 << EVENT_WORKER | 1 << EVENT_MASTER };
-
 #define EVENT(F) \
     F (UINT, index, _, .flags = RECORD_COLUMN, .doc = "Log index. Several events can have the same one.") \
     F (INT, time_ms, _, .doc = "When.") \

@@ -30,13 +30,13 @@ RECORD_DECLARE (gang, GANG)
 
 #define RESTART(F) \
     F (UINT, attempts, _, .def = "3", .max = 1000, .doc = "Failures of the application that are forgiven, per rank; with launch: torchrun, for all ranks together. The loss of a worker or of a path costs none.") \
-    F (UINT, delay_ms, _, .name = "delay", .def = "500ms", .max = 3600000, .unit = "ms", .former = "delay_ms", .doc = "Wait before the first restart, at least 100 ms. It doubles with each failure, up to a minute, and starts again after a run of 10 minutes.") \
+    F (UINT, delay_ms, _, .name = "delay", .def = "500ms", .max = 3600000, .unit = "ms", .doc = "Wait before the first restart, at least 100 ms. It doubles with each failure, up to a minute, and starts again after a run of 10 minutes.") \
     F (BOOL, replace_lost, _, .def = "true", .doc = "true: when a worker is lost, its ranks and aggregators start again on other workers with free resources. false: they wait until the worker returns, and a rank that keeps failing stays on its worker.")
 RECORD_DECLARE (restart_policy, RESTART)
 
 #define STOP(F) \
     F (STRING, signal, _, .flags = RECORD_SIGNAL, .def = "TERM", .max = 8, .doc = "Signal that asks every process of a rank to stop: TERM, INT, HUP, USR1, USR2.") \
-    F (UINT, grace_ms, _, .name = "grace", .def = "10s", .max = 3600000, .unit = "ms", .former = "grace_ms", .doc = "Time that they have until the last one has ended; then they are killed.")
+    F (UINT, grace_ms, _, .name = "grace", .def = "10s", .max = 3600000, .unit = "ms", .doc = "Time that they have until the last one has ended; then they are killed.")
 RECORD_DECLARE (stop_policy, STOP)
 
 /*  What a shard does with the mean gradient. Has the same order as nexus_optimizer_t. */
@@ -59,7 +59,7 @@ RECORD_ENUM (non_finite_policy, NON_FINITE_POLICIES)
 
 #define AGGREGATION(F) \
     F (UINT, shards, _, .max = 1024, .doc = "Aggregators that share the parameters; 0: the job needs none.") \
-    F (UINT, chunk_bytes, _, .name = "chunk_size", .def = "256KiB", .min = 4096, .max = 8388608, .unit = "bytes", .former = "chunk_bytes", .doc = "Size of the pieces that travel.") \
+    F (UINT, chunk_bytes, _, .name = "chunk_size", .def = "256KiB", .min = 4096, .max = 8388608, .unit = "bytes", .doc = "Size of the pieces that travel.") \
     F (REAL, learning_rate, _, .def = "0.01", .max = 1000, .doc = "Of the aggregators' SGD, unless the program says otherwise.") \
     F (REAL, momentum, _, .def = "0.9", .max = 1, .doc = "Of the aggregators' SGD.") \
     F (REAL, weight_decay, _, .max = 1, .doc = "Of the aggregators' SGD.") \
@@ -71,7 +71,7 @@ RECORD_ENUM (non_finite_policy, NON_FINITE_POLICIES)
     F (ENUM, optimizer, optimizer, .def = "sgd", .since = 1, .doc = "What the aggregators do with the mean gradient, unless the program says otherwise.") \
     F (ENUM, non_finite, non_finite_policy, .def = "pass", .since = 1, .doc = "What happens with NaN and infinity in a gradient.") \
     F (UINT, verify, _, .max = 1000000000, .since = 1, .doc = "Compare the parameters of all ranks after every so many updates, and fail if they differ. 0: never.") \
-    F (BOOL, int2, _, .since = 5, .doc = "true: the codec is int2. Answers say it in this way, and have int4 in codec, because older clients reject another name.")
+    F (BOOL, int2, _, .since = 5, .doc = "With the codec int4: the codec is int2. gRPC and stored jobs say it in this way. JSON names int2 in codec instead.")
 RECORD_DECLARE (aggregation, AGGREGATION)
 
 #define CHECKPOINT_FOLDER "checkpoints" /* in a rank's own directory */
@@ -111,7 +111,7 @@ RECORD_ENUM (buffer_rule, BUFFER_RULES)
     F (REAL, outer_momentum, _, .def = "-1", .since = 4, .min = -1, .max = 1, .doc = "Its constant momentum, at least 0 and less than 1; -1: Nexus chooses.") \
     F (ENUM, codec, data_codec, .def = "auto", .added = "int2", .substitute = "int4", .since = 4, .doc = "How parameters are encoded on the way to other workers. auto: as aggregation.codec says.") \
     F (ENUM, buffers, buffer_rule, .def = "mean", .since = 4, .doc = "mean: floating-point buffers are averaged in each exchange. local: each rank keeps its own.") \
-    F (BOOL, int2, _, .since = 5, .doc = "true: the codec is int2. Answers say it in this way, and have int4 in codec, because older clients reject another name.")
+    F (BOOL, int2, _, .since = 5, .doc = "With the codec int4: the codec is int2. gRPC and stored jobs say it in this way. JSON names int2 in codec instead.")
 RECORD_DECLARE (diloco_options, DILOCO_OPTIONS)
 
 /*  The content of a job file. */
@@ -127,7 +127,7 @@ RECORD_DECLARE (diloco_options, DILOCO_OPTIONS)
     F (ENUM, placement, placement_style, .def = "spread", .doc = "Ranks on few workers or on many. A job that itself says spread is also spread over sites.") \
     F (RECORD, restart, restart_policy, .doc = "What happens when a rank fails.") \
     F (RECORD, stop, stop_policy, .doc = "How a rank is stopped.") \
-    F (UINT, max_runtime_ms, _, .name = "max_runtime", .unit = "ms", .former = "max_runtime_ms", .doc = "The job is stopped after running this long; 0: never.") \
+    F (UINT, max_runtime_ms, _, .name = "max_runtime", .unit = "ms", .doc = "The job is stopped after running this long; 0: never.") \
     F (RECORD, aggregation, aggregation, .doc = "Sharded gradient aggregation.") \
     F (RECORD, checkpoint, checkpoint_policy, .doc = "Checkpoints.") \
     F (MAP, labels, _, .max = 64, .doc = "Free text for users and programs. See also launch.") \

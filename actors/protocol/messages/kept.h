@@ -3,14 +3,13 @@
     A run then has two bundles:
 
     - task_run.outputs has the files that have arrived. For each other file it has a note (kind
-      left_out) whose text begins with KEPT_NOTE. It also has the file KEPT_NOTICE, which tells the
-      users of clients that read no notes what is missing. The bundle is zero if not even its list
-      fits.
+      left_out) whose text begins with KEPT_NOTE. The bundle is zero if not even its list fits.
     - task_run.kept.bundle has the other files. Only the worker has its chunks, also those of its
       list. A master reads them from the worker for each request (getChunk with job, rank and
       attempt), and stores nothing.
 
-    A client that reads the second bundle skips these notes and KEPT_NOTICE in the first one.
+    A client that reads the second bundle skips these notes in the first one. It also skips the file
+    KEPT_NOTICE there, which workers up to 0.6.0 have added.
 
     Ids of messages: 380-389.
 */

@@ -584,8 +584,8 @@ class Aggregation(Record):
     """Compare the parameters of all ranks after every so many updates, and fail if they differ.
     0: never."""
     int2: bool = False
-    """true: the codec is int2. Answers say it in this way, and have int4 in codec, because older
-    clients reject another name."""
+    """With the codec int4: the codec is int2. gRPC and stored jobs say it in this way. JSON
+    names int2 in codec instead."""
 
 
 @dataclass
@@ -638,8 +638,8 @@ class DilocoOptions(Record):
     """mean: floating-point buffers are averaged in each exchange. local: each rank keeps its
     own."""
     int2: bool = False
-    """true: the codec is int2. Answers say it in this way, and have int4 in codec, because older
-    clients reject another name."""
+    """With the codec int4: the codec is int2. gRPC and stored jobs say it in this way. JSON
+    names int2 in codec instead."""
 
 
 @dataclass

@@ -623,7 +623,7 @@ class AsyncSubmittedJob:
         except (Error, OSError) as error:
             if not files:
                 raise
-            logger.warning("the model has not arrived: %s", error)  # programs for earlier releases want the outputs
+            logger.warning("the model has not arrived: %s", error)  # the outputs are still worth having
         return paths
 
     async def models(self) -> list[SavedModel]:

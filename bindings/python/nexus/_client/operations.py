@@ -88,8 +88,8 @@ class Operations:
         topic: Only events with these topics, separated by commas.
         name: Only events of this job or worker.
         wait: If there are none, wait this long for one. (ms)
-        all_topics: Without topic: also anomaly, site and the topics of later releases. The Python
-            client sets it unless you do.
+        all_topics: Only masters of 0.6.0 read it: without it and without topic, they leave out
+            anomaly, site and scaling.
         """
         return self._call(EventList.read, "GET", "/api/v1/events", stale=stale, after=after,
                           tail=tail, limit=limit, topic=topic, name=name, wait=wait,
@@ -1177,8 +1177,8 @@ class AsyncOperations:
         topic: Only events with these topics, separated by commas.
         name: Only events of this job or worker.
         wait: If there are none, wait this long for one. (ms)
-        all_topics: Without topic: also anomaly, site and the topics of later releases. The Python
-            client sets it unless you do.
+        all_topics: Only masters of 0.6.0 read it: without it and without topic, they leave out
+            anomaly, site and scaling.
         """
         return await self._call(EventList.read, "GET", "/api/v1/events", stale=stale, after=after,
                                 tail=tail, limit=limit, topic=topic, name=name, wait=wait,

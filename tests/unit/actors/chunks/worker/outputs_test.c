@@ -332,7 +332,7 @@ static void test_the_limit_of_the_worker (void **state)
     assert_true (packed && packed->kept.files == 1 && packed->kept.bytes == MIB + 5);
     assert_string_equal (masters.run.kept.names, "model");
     assert_non_null (strstr (masters.run.kept.why, "files.outputs"));
-    assert_string_equal (list_stored (), KEPT_NOTICE " notes");
+    assert_string_equal (list_stored (), "notes");
     assert_true (masters.bytes < 1000);
     bundle_t bundle = decode (find_chunk (&masters.run.bundle)->data);
     assert_int_equal (bundle.notes.count, 1);
@@ -360,7 +360,7 @@ static void test_a_majority_must_have_room (void **state)
             sizeof (masters.rooms));
     pack_rank (0, false);
     serve (SIZE_MAX);
-    assert_string_equal (list_stored (), KEPT_NOTICE " middle small");
+    assert_string_equal (list_stored (), "middle small");
     assert_int_equal (masters.puts, 4 + 1 + 2); /* nothing of the large file was sent */
     assert_non_null (strstr (masters.run.kept.why, "room for 2.00 MiB"));
 }
@@ -372,8 +372,8 @@ static void test_masters_that_become_full (void **state)
     static const struct {
         uint64_t capacity;
         const char *stored, *kept;
-    } cases[] = {{MIB + 1000, KEPT_NOTICE " middle small", "large"},
-                 {1000, KEPT_NOTICE " small", "large, middle"},
+    } cases[] = {{MIB + 1000, "middle small", "large"},
+                 {1000, "small", "large, middle"},
                  {100, NULL, "large, middle, small"},
                  {0, NULL, "large, middle, small"}};
     const uint8_t *large = write_output ("large", 2 * (size_t)MIB);
@@ -529,7 +529,7 @@ static void test_found_outputs_keep_their_age (void **state)
 
     config.outputs_bytes = 50;
     begin_attempt (6);
-    assert_string_equal (store_ages (6), KEPT_NOTICE ":0 again:1 second:4 first:6 ");
+    assert_string_equal (store_ages (6), "again:1 second:4 first:6 ");
     assert_int_equal (expect_kept ("first", first).age, 6);
 }
 
