@@ -55,7 +55,7 @@ prepare() {
     fetch topology.upgrade_test tests/releases/build e96d66c0
     fetch test_mixed_releases tests/releases/build 7317fe0 ffc1543a 18138b5e
     fetch 'stored_restart|nightly.torch2.test_(large_frozen|trainer_upgrade)' tests/releases/build ff1c2ee2
-    fetch 'nightly.(upgrade_at_once|old_programs)' tests/releases/build 7317fe0 ff1c2ee2 6c9be5b2 ffc1543a 18138b5e
+    fetch 'nightly.upgrade_at_once' tests/releases/build 7317fe0 ff1c2ee2 6c9be5b2 ffc1543a 18138b5e
     fetch nightly.upgrade_at_once cmake/packages releases
     fetch nightly.upgrade_at_once tests/releases/build de08fde
     if [[ $tests = *three_homes* && $(id -u) = 0 ]]; then

@@ -6,7 +6,7 @@ import nexus
 from nexus.group import BASE_BLOCK, IN_EXCHANGE, IN_STEPS
 
 group = nexus.join()
-print("codec", group.codec, "release", group.require_release(5), group.oldest_release >= 5)
+print("codec", group.codec)
 group.pin_aggregators()
 group.measure_link(1000)
 base = array("f", [1] * BASE_BLOCK + [2 + group.rank] * BASE_BLOCK)

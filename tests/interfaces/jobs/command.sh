@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Uses the commands and the methods of the Python client that are new in 0.3.0, on a cluster with one worker.
+# Runs a replica of two processes, enters a running job, and purges an ended one, on a cluster with one worker.
 set -euo pipefail
 client() { /usr/bin/python3 -c "import nexus; client = nexus.Client(); print($1)"; }
 

@@ -16,7 +16,7 @@ for command in ./known '/usr/bin/python3, -B, known.py'; do
     await "$known"
     nexus job logs "$known" --rank 1 | grep -v '^nexus: '
     nexus job show "$known" --json |
-        json '"int2", answer["job"]["spec"]["aggregation"]["int2"], "progress", answer["job"]["trained"]["progress"]'
+        json '"codec", answer["job"]["spec"]["aggregation"]["codec"], "progress", answer["job"]["trained"]["progress"]'
 done
 
 await "$job"

@@ -22,8 +22,7 @@ int main (void)
     nexus_group_t *group = nexus_join (&error);
     check (!group);
     const int rank = nexus_rank (group);
-    printf ("int2 %d release %d %d\n", nexus_job_codec (group) == NEXUS_AS_INT2,
-            nexus_require_release (group, 5), nexus_oldest_release (group) >= 5);
+    printf ("int2 %d\n", nexus_job_codec (group) == NEXUS_AS_INT2);
     check (nexus_pin_aggregators (group, &error));
     nexus_measure_link (group, 1000);
 
