@@ -13,7 +13,7 @@ struct kept_frame {
     uint8_t head[];
 };
 
-void backlog_add (backlog_t *self, uint64_t position, const record_bytes_t *head,
+void flow_backlog_add (flow_backlog_t *self, uint64_t position, const record_bytes_t *head,
                   payload_t *payload)
 {
     assert (head->size);
@@ -30,7 +30,7 @@ void backlog_add (backlog_t *self, uint64_t position, const record_bytes_t *head
     self->bytes += frame->size;
 }
 
-uint64_t backlog_cut (backlog_t *self, size_t size)
+uint64_t backlog_cut (flow_backlog_t *self, size_t size)
 {
     kept_frame_t *frame = self->uncut;
     if (!frame)
@@ -46,7 +46,7 @@ uint64_t backlog_cut (backlog_t *self, size_t size)
     return self->forgotten + self->pieces.count;
 }
 
-static open_piece_t *find (const backlog_t *self, uint64_t number)
+static open_piece_t *find (const flow_backlog_t *self, uint64_t number)
 {
     if (number <= self->forgotten)
         return NULL;
@@ -55,12 +55,12 @@ static open_piece_t *find (const backlog_t *self, uint64_t number)
     return piece->frame ? piece : NULL;
 }
 
-const open_piece_t *backlog_find (const backlog_t *self, uint64_t number)
+const open_piece_t *backlog_find (const flow_backlog_t *self, uint64_t number)
 {
     return find (self, number);
 }
 
-uint64_t backlog_find_orphan (const backlog_t *self)
+uint64_t backlog_find_orphan (const flow_backlog_t *self)
 {
     for (size_t i = 0; self->orphans && i < self->pieces.count; i++)
         if (self->pieces.items[i].frame && !self->pieces.items[i].carriers)
@@ -85,28 +85,28 @@ static piece_t slice (const kept_frame_t *frame, size_t offset, size_t size)
     return piece;
 }
 
-piece_t backlog_bytes (const backlog_t *self, uint64_t number)
+piece_t flow_backlog_bytes (const flow_backlog_t *self, uint64_t number)
 {
     const open_piece_t *piece = find (self, number);
     assert (piece);
     return slice (piece->frame, piece->offset, piece->size);
 }
 
-void backlog_add_carrier (backlog_t *self, uint64_t number)
+void backlog_add_carrier (flow_backlog_t *self, uint64_t number)
 {
     open_piece_t *piece = find (self, number);
     if (piece && piece->carriers++ == 0)
         self->orphans--;
 }
 
-void backlog_remove_carrier (backlog_t *self, uint64_t number)
+void backlog_remove_carrier (flow_backlog_t *self, uint64_t number)
 {
     open_piece_t *piece = find (self, number);
     if (piece && --piece->carriers == 0)
         self->orphans++;
 }
 
-static void drop_first_frame (backlog_t *self)
+static void drop_first_frame (flow_backlog_t *self)
 {
     kept_frame_t *frame = self->first;
     self->first = frame->next;
@@ -114,7 +114,7 @@ static void drop_first_frame (backlog_t *self)
     free (frame);
 }
 
-void backlog_confirm (backlog_t *self, uint64_t number)
+void backlog_confirm (flow_backlog_t *self, uint64_t number)
 {
     open_piece_t *piece = find (self, number);
     if (!piece)
@@ -135,7 +135,7 @@ void backlog_confirm (backlog_t *self, uint64_t number)
         drop_first_frame (self);
 }
 
-void backlog_each_frame (const backlog_t *self, bool (*visit) (void *context, piece_t *piece),
+void backlog_each_frame (const flow_backlog_t *self, bool (*visit) (void *context, piece_t *piece),
                          void *context)
 {
     for (const kept_frame_t *frame = self->first; frame; frame = frame->next) {
@@ -145,10 +145,10 @@ void backlog_each_frame (const backlog_t *self, bool (*visit) (void *context, pi
     }
 }
 
-void backlog_free (backlog_t *self)
+void backlog_free (flow_backlog_t *self)
 {
     while (self->first)
         drop_first_frame (self);
     array_free (&self->pieces);
-    *self = (backlog_t){0};
+    *self = (flow_backlog_t){0};
 }

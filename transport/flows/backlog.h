@@ -25,28 +25,28 @@ typedef struct {
     size_t orphans;              /* pieces without a carrier */
     uint64_t bytes;              /* that have not arrived */
     uint64_t arrived;            /* bytes, since the start */
-} backlog_t;
+} flow_backlog_t;
 
 /*  Adds a frame. Copies the head, and retains the payload, which may be NULL. */
-void backlog_add (backlog_t *self, uint64_t position, const record_bytes_t *head,
+void flow_backlog_add (flow_backlog_t *self, uint64_t position, const record_bytes_t *head,
                   payload_t *payload);
 /*  Cuts the next piece, of about that many bytes: a multiple of FLOW_UNIT. It has no carrier yet.
     Returns its number; 0 if nothing is left. */
-uint64_t backlog_cut (backlog_t *self, size_t size);
+uint64_t backlog_cut (flow_backlog_t *self, size_t size);
 /*  Returns the oldest piece without a carrier, or 0. */
-uint64_t backlog_find_orphan (const backlog_t *self);
+uint64_t backlog_find_orphan (const flow_backlog_t *self);
 /*  Returns the piece with this number, or NULL if it has arrived. Valid until the next change. */
-const open_piece_t *backlog_find (const backlog_t *self, uint64_t number);
+const open_piece_t *backlog_find (const flow_backlog_t *self, uint64_t number);
 /*  Returns the bytes of a piece that has not arrived. */
-piece_t backlog_bytes (const backlog_t *self, uint64_t number);
+piece_t flow_backlog_bytes (const flow_backlog_t *self, uint64_t number);
 
 /*  These do nothing for a piece that has arrived. */
-void backlog_add_carrier (backlog_t *self, uint64_t number);
-void backlog_remove_carrier (backlog_t *self, uint64_t number);
-void backlog_confirm (backlog_t *self, uint64_t number);
+void backlog_add_carrier (flow_backlog_t *self, uint64_t number);
+void backlog_remove_carrier (flow_backlog_t *self, uint64_t number);
+void backlog_confirm (flow_backlog_t *self, uint64_t number);
 
 /*  Calls visit with each frame that has not arrived completely, as one piece, until it returns
     false. */
-void backlog_each_frame (const backlog_t *self, bool (*visit) (void *context, piece_t *piece),
+void backlog_each_frame (const flow_backlog_t *self, bool (*visit) (void *context, piece_t *piece),
                          void *context);
-void backlog_free (backlog_t *self);
+void backlog_free (flow_backlog_t *self);

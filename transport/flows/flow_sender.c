@@ -276,7 +276,7 @@ static uint64_t choose_repetition (const flow_sender_t *self, size_t free_slot, 
 static size_t send_piece (flow_sender_t *self, size_t slot, uint64_t number, int64_t now_us)
 {
     flow_load_t *flow = &self->flows[slot];
-    piece_t piece = backlog_bytes (&self->backlog, number);
+    piece_t piece = flow_backlog_bytes (&self->backlog, number);
     flight_t flight = {number, piece.head.size + piece.payload.size, now_us, true};
     flow->blocked = !self->send (self->owner, slot, &piece);
     if (flow->blocked)

@@ -21,7 +21,7 @@ typedef struct {
     piece_send_fn *send;
     void *owner;
 
-    backlog_t backlog;
+    flow_backlog_t backlog;
     flow_load_t flows[FLOWS_MAX];
     size_t open;              /* flows */
     uint64_t flow_window_max; /* bytes */

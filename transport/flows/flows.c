@@ -169,7 +169,7 @@ static void note_burst (flows_t *self, int64_t now_us)
 void flows_send (flows_t *self, uint64_t position, const record_bytes_t *head, payload_t *payload,
                  int64_t now_us)
 {
-    backlog_add (&self->sender.backlog, position, head, payload);
+    flow_backlog_add (&self->sender.backlog, position, head, payload);
     note_burst (self, now_us);
 }
 
