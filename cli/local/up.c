@@ -1,4 +1,5 @@
 /*  up - nexus up: runs a cluster on this machine, in the foreground or in the background */
+#include "actors/executor/settings/settings.h"
 #include "actors/node/node.h"
 #include "cli/common/command.h"
 #include "cli/setup/config_file.h"
@@ -70,6 +71,8 @@ static void report (void *context, int code, const char *text)
 
 static int run (up_t *self)
 {
+    /*  This shell belongs to the user who gets the cluster's first token. */
+    (void)setenv (SETTINGS_OWNER_VARIABLE, "admin", 0); /* NOLINT(concurrency-mt-unsafe): one thread */
     int code = supervisor_run (self->dir, &self->cluster, !self->found, report, self);
     unlink (arena_printf (&self->arena, "%s/supervisor.pid", self->dir));
     return code;

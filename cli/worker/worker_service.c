@@ -1,6 +1,7 @@
 /*  worker_service - nexus worker --service: installs a systemd unit for the current user */
 #include "cli/worker/worker_service.h"
 
+#include "actors/executor/settings/other_variables.h"
 #include "actors/executor/settings/settings.h"
 #include "cli/client/files.h"
 #include "cli/worker/worker_restart.h"
@@ -114,8 +115,10 @@ static int write_variables (const char *path, arena_t *arena, nexus_error_t *err
 {
     buffer_t text = {0};
     const settings_t settings = settings_read (NULL, arena);
+    const recipient_t job = {.is_owners = getenv (SETTINGS_OWNER_VARIABLE)}; /* NOLINT(concurrency-mt-unsafe): one thread */
     for (size_t i = 0; i < settings.count; i++) {
-        if (settings.items[i].kind < SETTING_OF_WORKER)
+        if (setting_is_other (&settings.items[i]) ? !other_variables_give (&settings.items[i], &job, arena)
+                                                  : settings.items[i].kind < SETTING_OF_WORKER)
             continue;
         buffer_printf (&text, "%s=\"", settings.items[i].name);
         for (const char *at = settings.items[i].value; *at; at++)

@@ -3,6 +3,7 @@
 #include "actors/executor/logs/error_line.h"
 #include "actors/executor/process/python_flags.h"
 #include "actors/executor/sandbox/unshared.h"
+#include "actors/executor/settings/other_variables.h"
 
 #include <assert.h>
 #include <stdlib.h>
@@ -19,6 +20,7 @@ int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size)
     }
     char reason[180] = "";
     unshared_explain (&(view_t){0}, (record_bytes_t){data, size}, reason, sizeof (reason));
+    other_variables_explain ("A HOME OMPI_MCA_plm_rsh_agent", (record_bytes_t){data, size}, reason, sizeof (reason));
     assert (record_text_valid (reason, strlen (reason)) && !strchr (reason, '\n'));
     char *text = strndup (size ? (const char *)data : "", size), *arguments[] = {text, NULL};
     assert (text);

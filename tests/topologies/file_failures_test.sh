@@ -60,7 +60,7 @@ if [ -e "$faults" ]; then
     LD_PRELOAD=$faults NEXUS_FAULTS=$work/rules ASAN_OPTIONS=verify_asan_link_order=0 \
         start_cluster --masters 3 --workers 2 --sites 1 >/dev/null
     head -c 1000000 /dev/urandom >data
-    submit --name fourth --outputs data --wait >"$work/fourth" 2>&1 || fail "$(cat "$work/fourth")"
+    submit --name fourth --env LD_PRELOAD= --outputs data --wait >"$work/fourth" 2>&1 || fail "$(cat "$work/fourth")"
     until_true 120 "m1 finds its disk full" grep -q "enospc: write of $dir/m1/chunks" "$dir/m1/node.log"
     "$nexus" job fetch fourth-4 --rank 0 "$work/fetched" >/dev/null
     cmp data "$work/fetched/data" || fail "the outputs are damaged"

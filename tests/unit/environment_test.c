@@ -1,6 +1,7 @@
 /*  environment_test - the GPUs, the settings and the proxies that a task gets */
 #include "actors/executor/process/environment.h"
 
+#include "actors/executor/settings/other_variables.h"
 #include "actors/executor/settings/settings.h"
 #include "temp_dir.h"
 
@@ -407,6 +408,107 @@ static void test_an_image_replaces_defaults_but_no_devices (void **state)
     assert_string_equal (get ("TRITON_LIBCUDA_PATH"), IMAGE_DRIVER);
 }
 
+/*  ---- variables of other software ------------------------------------------------------------ */
+
+typedef enum { NO_JOB, OWNERS_JOB, ANY_JOB } audience_t;
+
+static void test_other_variables_pass_by_their_value (void **state)
+{
+    (void)state;
+    isolate ();
+    assert_int_equal (mknod (in_dir ("read/agent"), S_IFSOCK | 0600, 0), 0);
+    setenv ("PATH", in_dir ("read"), 1);
+    setenv (SETTINGS_OWNER_VARIABLE, "ann", 1);
+    /* clang-format off */
+    const struct { const char *name, *value; audience_t audience; } cases[] = {
+        {"OMPI_MCA_plm_rsh_agent", "", ANY_JOB},           {"OMPI_MCA_plm", "isolated", ANY_JOB},
+        {"OMPI_MCA_ess_singleton_isolated", "1", ANY_JOB}, {"OMPI_ALLOW_RUN_AS_ROOT", "1", ANY_JOB},
+        {"OPAL_PREFIX", in_dir ("read"), ANY_JOB},         {"PMIX_INSTALL_PREFIX", in_dir ("read"), ANY_JOB},
+        {"CC", "file", ANY_JOB},                           {"TOKENIZERS_PARALLELISM", "false", ANY_JOB},
+        {"PYTORCH_ALLOC_CONF", "expandable_segments:True", ANY_JOB}, {"LORA_RANK", "16", ANY_JOB},
+
+        {"MUJOCO_GL", "egl", OWNERS_JOB},                  {"DB", "hunter2", OWNERS_JOB},
+        {"DOOR", "4711", OWNERS_JOB},                      {"STORE", "/hunter2/word", OWNERS_JOB},
+
+        {"SSHPASS", "1", NO_JOB},                          {"my_token", "1", NO_JOB},
+        {"GH", "ghp_a1B2c3D4e5F6g7H8i9J0k1", NO_JOB},      {"TORCH_HUB", "a1B2c3D4e5F6g7H8i9J0k1", NO_JOB},
+        {"BASE", "postgres://me:word@db/x", NO_JOB},       {"AGENT", in_dir ("read/agent"), NO_JOB},
+        {"ENGINE", "unix:///run/engine", NO_JOB},          {"BASH_FUNC_f%%", "1", NO_JOB},
+
+        {"RANK", "1", NO_JOB},                             {"WORLD_SIZE", "2", NO_JOB},
+        {"SLURM_NTASKS", "2", NO_JOB},                     {"PMI_RANK", "1", NO_JOB},
+        {"PMIX_RANK", "1", NO_JOB},                        {"OMPI_COMM_WORLD_SIZE", "2", NO_JOB},
+        {"OMPI_MCA_ess", "^singleton", NO_JOB},            {"TORCHELASTIC_RESTART_COUNT", "1", NO_JOB},
+        {"MKL_NUM_THREADS", "64", NO_JOB},                 {"ROCR_VISIBLE_DEVICES", "1", NO_JOB},
+        {"NEXUS_PROCESSES", "2", NO_JOB},                  {"PWD", in_dir ("read"), NO_JOB}};
+    /* clang-format on */
+    const char first = *dir;
+    for (size_t i = 0; i < sizeof (cases) / sizeof (*cases); i++) {
+        setenv (cases[i].name, cases[i].value, 1);
+        for (int job = 0; job < 4; job++) {
+            const bool is_isolated = job & 1, is_anns = job & 2;
+            *dir = (char)(is_isolated ? first : 0);
+            order.owner = is_anns ? "ann" : "bob";
+            const bool passes = cases[i].audience >= (is_anns && !is_isolated ? OWNERS_JOB : ANY_JOB);
+            if (strcmp (get (cases[i].name), passes ? cases[i].value : "unset") != 0)
+                fail_msg ("job %d has %s=%s", job, cases[i].name, get (cases[i].name));
+        }
+    }
+    assert_string_equal (get ("NEXUS_WITHHELD"), "MUJOCO_GL DB DOOR STORE GH TORCH_HUB BASE AGENT ENGINE");
+    *dir = 0;
+    assert_string_equal (get ("NEXUS_WITHHELD"), "SSHPASS my_token GH TORCH_HUB BASE AGENT ENGINE");
+    *dir = first;
+}
+
+static void test_other_variables_have_only_paths_that_work (void **state)
+{
+    (void)state;
+    isolate ();
+    config.python = "/nexus";
+    setenv ("PYTHONPATH", arena_printf (&arena, "%s:%s/read:hunter2:%s/written", dir, dir, dir), 1);
+    assert_string_equal (get ("PYTHONPATH"),
+                         arena_printf (&arena, "/nexus/nexus/_startup:/nexus:%s/read:%s/written", dir, dir));
+    setenv ("NUMBA_CACHE_DIR", in_dir ("read"), 1);
+    assert_string_equal (get ("NUMBA_CACHE_DIR"), "unset");
+    setenv ("NUMBA_CACHE_DIR", in_dir ("written"), 1);
+    assert_string_equal (get ("NUMBA_CACHE_DIR"), in_dir ("written"));
+    confined.image = in_dir ("image");
+    assert_string_equal (get ("NUMBA_CACHE_DIR"), "unset");
+}
+
+static void test_other_variables_replace_none (void **state)
+{
+    (void)state;
+    setenv ("PYTHONHASHSEED", "7", 1);
+    setenv ("MODE", "slow", 1);
+    order.spec.env = (record_map_t){(record_pair_t[]){{"MODE", "fast"}}, 1};
+    assert_string_equal (get ("PYTHONHASHSEED"), "0");
+    assert_string_equal (get ("MODE"), "fast");
+    assert_string_equal (get ("NEXUS_WITHHELD"), "unset");
+    for (int i = 0; i < 2 * ENVIRONMENT_MAX; i++)
+        setenv (arena_printf (&arena, "SERVICE_%d_PORT", i), "80", 1);
+    assert_string_equal (get ("NEXUS_RANK"), "3");
+}
+
+static const char *explain (const char *output, const char *former)
+{
+    static char reason[180];
+    (void)snprintf (reason, sizeof (reason), "%s", former);
+    other_variables_explain ("DB MUJOCO_GL ACME_CONF_ssh_agent_path",
+                             (record_bytes_t){(const uint8_t *)output, strlen (output)}, reason, sizeof (reason));
+    return reason;
+}
+
+static void test_a_failure_names_the_withheld_variable (void **state)
+{
+    (void)state;
+    assert_string_equal (explain ("KeyError: 'MUJOCO_GL'", "KeyError"),
+                         "KeyError; the worker withholds its MUJOCO_GL: use --env or --secret");
+    assert_has (explain ("ssh_agent_path: not found", ""), "its ACME_CONF_ssh_agent_path");
+    assert_has (explain ("MUJOCO_GL", arena_printf (&arena, "%0179d", 0)), "...; the worker withholds its MUJOCO_GL: use");
+    assert_string_equal (explain ("DB path MUJOCO_GLX MY_MUJOCO_GL", "failed"), "failed");
+}
+
 int main (void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown (name, set_up, tear_down)
@@ -425,6 +527,10 @@ int main (void)
         TEST (test_files_in_the_home_become_variables),
         TEST (test_passwords_pass_only_in_variables),
         TEST (test_an_image_replaces_defaults_but_no_devices),
+        TEST (test_other_variables_pass_by_their_value),
+        TEST (test_other_variables_have_only_paths_that_work),
+        TEST (test_other_variables_replace_none),
+        TEST (test_a_failure_names_the_withheld_variable),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

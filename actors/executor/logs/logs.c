@@ -7,6 +7,7 @@
 #include "actors/executor/logs/mask.h"
 #include "actors/executor/logs/output.h"
 #include "actors/executor/sandbox/unshared.h"
+#include "actors/executor/settings/other_variables.h"
 #include "actors/protocol/messages/adopted.h"
 #include "actors/protocol/messages/restart.h"
 #include "runtime/array.h"
@@ -514,6 +515,8 @@ static void explain_end (logs_t *self, context_t *ctx, process_ended_t ended)
     snprintf (reason, sizeof (reason), "%s", *ended.error ? ended.error : line.text);
     if (ended.was_isolated)
         unshared_explain (self->args->view, end, reason, sizeof (reason));
+    if (ended.withheld)
+        other_variables_explain (ended.withheld, end, reason, sizeof (reason));
     ended.error = reason;
     ended.unrunnable |= line.is_unrunnable;
     context_send (ctx, &executor, &process_ended_record, &ended);

@@ -2,6 +2,7 @@
 #include "actors/executor/process/environment.h"
 
 #include "actors/executor/process/error_file.h"
+#include "actors/executor/settings/other_variables.h"
 #include "actors/executor/settings/settings.h"
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/task_secrets.h"
@@ -14,6 +15,7 @@
 #include <fcntl.h>
 #include <fnmatch.h>
 #include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
@@ -202,8 +204,41 @@ static void put_exemptions (const task_order_t *order, arena_t *arena, environme
     }
 }
 
-static void put_machine (const launch_config_t *config, const task_order_t *order, bool is_rank,
-                         arena_t *arena, environment_t *self)
+/*  An image has its own software. Only the machine's owner learns the names of secrets. Returns the worker's
+    PYTHONPATH if the task gets it, because that goes after the folder of Nexus. */
+static const char *put_others (const launch_config_t *config, const task_order_t *order, const settings_t *settings,
+                               arena_t *scratch, arena_t *arena, environment_t *self)
+{
+    const bool is_of_other_user = sandbox_user (config->sandbox)->name;
+    const recipient_t job = {.view = self->isolation ? &self->isolation->view : NULL,
+                             .is_owners = !self->isolation && !is_of_other_user && settings_is_owner (order->owner),
+                             .is_of_other_user = is_of_other_user};
+    const char *python_path = NULL;
+    char withheld[LAUNCH_WITHHELD_SIZE] = "";
+    size_t used = 0;
+    for (size_t i = 0; i < settings->count && !has_image (self); i++) {
+        const setting_t *setting = &settings->items[i];
+        const bool is_other = setting_is_other (setting);
+        if (!(is_other || (setting->kind == SETTING_SECRET && job.is_owners)) ||
+            is_set_by_job (order, setting->name) || environment_get (self, setting->name))
+            continue;
+        const char *value =
+            is_other && self->count < ENVIRONMENT_MAX / 2 ? other_variables_give (setting, &job, scratch) : NULL;
+        if (value && !strcmp (setting->name, "PYTHONPATH"))
+            python_path = *value ? arena_strdup (arena, value) : NULL;
+        else if (value)
+            put (self, arena, setting->name, value);
+        else if (used + 1 + strlen (setting->name) < sizeof (withheld))
+            used += (size_t)snprintf (withheld + used, sizeof (withheld) - used, "%s%s", used ? " " : "", setting->name);
+    }
+    if (used)
+        put (self, arena, ENVIRONMENT_WITHHELD, withheld);
+    return python_path;
+}
+
+/*  Returns as put_others. */
+static const char *put_machine (const launch_config_t *config, const task_order_t *order, bool is_rank,
+                                arena_t *arena, environment_t *self)
 {
     arena_t scratch = {.limit = 0};
     const settings_t settings =
@@ -211,7 +246,9 @@ static void put_machine (const launch_config_t *config, const task_order_t *orde
     put_inherited (config, &settings, arena, self);
     put_settings (order, &settings, is_rank, &scratch, arena, self);
     put_exemptions (order, arena, self);
+    const char *python_path = put_others (config, order, &settings, &scratch, arena, self);
     arena_reset (&scratch);
+    return python_path;
 }
 
 static void put_default (environment_t *self, arena_t *arena, const char *name, const char *value)
@@ -344,7 +381,7 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
         [TASK_VALUE_GRACE] = number (arena, order->spec.stop.grace_ms / 1000),
     };
     put_table (order, values, true, arena, out);
-    put_machine (config, order, tells_rank, arena, out);
+    const char *python_path = put_machine (config, order, tells_rank, arena, out);
     /*  Triton believes the image's ld.so.cache, which may name a libcuda that is not there. */
     if (has_image (out) && resources->gpus)
         put (out, arena, "TRITON_LIBCUDA_PATH", IMAGE_DRIVER);
@@ -355,6 +392,7 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
     if (tls_flows_are_turned_off ())
         put (out, arena, TLS_FLOWS_VARIABLE, "0");
     put_python (config, arena, out);
+    append_folder (out, arena, "PYTHONPATH", python_path);
     put_compile_caches (arena, out);
     if (has_image (out) && resources->gpus) {
         append_folder (out, arena, "LD_LIBRARY_PATH", IMAGE_DRIVER);

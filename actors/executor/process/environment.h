@@ -2,12 +2,16 @@
 
     Defaults, then the worker's basic variables, then those of an image, then the machine's settings (settings/settings.h), then the
     job's env and secrets, then the variables that tell the program its rank (task_variables.h). Later ones replace earlier ones.
+    The worker's other variables (settings/other_variables.h) replace none.
 */
 #pragma once
 
 #include "actors/executor/process/launch.h"
 
 enum { ENVIRONMENT_MAX = 1024 };
+
+/*  Lists the variables of the worker that the task lacks, with spaces between them. */
+#define ENVIRONMENT_WITHHELD "NEXUS_WITHHELD"
 
 typedef struct {
     char *items[ENVIRONMENT_MAX + 1]; /* "NAME=value", for execve */

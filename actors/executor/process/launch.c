@@ -14,6 +14,7 @@
 #include "actors/executor/setup/preparer.h"
 #include "actors/executor/setup/puller.h"
 #include "actors/executor/process/shim.h"
+#include "actors/executor/shorten.h"
 #include "actors/executor/task_secrets.h"
 #include "actors/protocol/rules/job_processes.h"
 #include "transport/identity.h"
@@ -636,6 +637,8 @@ static int launch (const launch_config_t *config, const task_order_t *order,
         rc = prepares ? plan_preparer (config, order, request, task->file, &plan, arena, error)
                       : plan_program (config, order, setup, &key, task->file, &plan, arena, error);
     keypair_wipe (&key); /* before the fork copies the key */
+    const char *withheld = environment_get (&plan.environment, ENVIRONMENT_WITHHELD);
+    shorten_to_line (withheld ? withheld : "", task->withheld, sizeof (task->withheld));
     if (!rc && !prepares && order->spec.diloco) {
         plan.tool = plan.program;
         plan.tool_arguments = plan.argv + 1;

@@ -33,7 +33,7 @@ typedef struct {
     bool limits_cpu;        /* tasks.limit_cpu */
 } launch_config_t;
 
-enum { LAUNCH_VARIABLES_MAX = 8 };
+enum { LAUNCH_VARIABLES_MAX = 8, LAUNCH_WITHHELD_SIZE = 2048 };
 
 /*  For a rank with an image, requirements or a setup command (setup/preparation.h). All is borrowed. */
 typedef struct {
@@ -65,6 +65,7 @@ typedef struct {
     record_key_t key; /* the task's public key */
     char file[1200];  /* its NEXUS_TASK_FILE */
     cgroup_t cgroup;  /* the caller removes it when the task has ended */
+    char withheld[LAUNCH_WITHHELD_SIZE]; /* its ENVIRONMENT_WITHHELD */
 } launched_t;
 
 enum { LAUNCH_TIMEOUT_MS = 10000 }; /* the longest time that launch_task takes */

@@ -50,6 +50,7 @@ typedef struct {
     bool may_lack_gpus; /* it may still say that its PyTorch cannot use them */
     record_key_t key;
     char file[1200]; /* its NEXUS_TASK_FILE */
+    char withheld[LAUNCH_WITHHELD_SIZE]; /* as in launched_t; a restart of the worker forgets it */
     preparation_t *preparation; /* or NULL */
     bool prepares;              /* it is the preparer */
     buffer_t secrets;           /* as in its order */
@@ -319,6 +320,7 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
     else if (task->preparation)
         preparation_close (&task->preparation->launch.output);
     memcpy (task->file, launched.file, sizeof (task->file));
+    memcpy (task->withheld, launched.withheld, sizeof (task->withheld));
     if (order->secrets.size)
         buffer_append (&task->secrets, order->secrets.data, order->secrets.size);
     context_poll (ctx, NULL, launched.control, POLLIN, read_shim);
@@ -413,7 +415,7 @@ static void end_task (process_t *self, context_t *ctx, size_t i)
         if (lacks_gpus)
             (void)snprintf (text, sizeof (text), "%s", fault);
     }
-    char job_id[sizeof (task->job_id)];
+    char job_id[sizeof (task->job_id)], withheld[sizeof (task->withheld)];
     const process_ended_t ended = {
         .id = task->shim,
         .exit_code = task->exit_code,
@@ -426,7 +428,8 @@ static void end_task (process_t *self, context_t *ctx, size_t i)
         .names_process = process >= 0,
         .process = process > 0 ? (uint64_t)process : 0,
         .image_digest = setup && setup->pulls && !task->exit_code ? setup->image_digest : "",
-        .was_isolated = is_isolated (task)};
+        .was_isolated = is_isolated (task),
+        .withheld = memcpy (withheld, task->withheld, sizeof (withheld))};
     const bool may_explain =
         !task->prepares && *job_id && ended.exit_code > 0 && ended.exit_code < 128;
     const address_t to = address_local (may_explain ? "logs" : "executor", 0);

@@ -1,25 +1,28 @@
 /*  settings - which settings of its machine a worker gives to jobs */
 #include "actors/executor/settings/settings.h"
 
+#include "actors/executor/settings/other_variables.h"
 #include "actors/executor/settings/tool_files.h"
 
 #include <fnmatch.h>
 #include <glob.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
 /*  The first row with a matching pattern decides. */
 /* clang-format off */
 static const struct { setting_kind_t kind; const char *patterns; } table[] = {
-    {SETTING_PLAIN,       "HF_HUB_DISABLE_*"},
+    {SETTING_PLAIN,       "HF_HUB_DISABLE_* TOKENIZERS_PARALLELISM"},
     {SETTING_SECRET,      "*TOKEN* *SECRET* *PASSWORD* *_KEY* HF_*AUTH* HF_*CREDENTIAL*"},
     {SETTING_UNSUPPORTED, "PIP_CLIENT_CERT *_KEYRING_PROVIDER UV_NO_INDEX UV_*_PROXY CONDA_CUSTOM_*CHANNELS "
                           "CONDA_MIRRORED_CHANNELS CONDA_PROXY_SERVERS CONDA_CLIENT_SSL_CERT"},
-    {SETTING_OF_WORKER,   "PATH CUDA_VISIBLE_DEVICES CUDA_DEVICE_ORDER NCCL_COMM_ID XDG_CONFIG_HOME VIRTUAL_ENV CONDA_PREFIX"},
+    {SETTING_OF_WORKER,   "PATH CUDA_VISIBLE_DEVICES CUDA_DEVICE_ORDER NCCL_COMM_ID XDG_CONFIG_HOME VIRTUAL_ENV CONDA_PREFIX "
+                          SETTINGS_OWNER_VARIABLE},
     {SETTING_OF_USER,     "HOME USER LOGNAME TZ [ALT]SAN_OPTIONS"},
     {SETTING_OF_SYSTEM,   "LANG LC_ALL LD_LIBRARY_PATH"},
-    {SETTING_OF_TMP,      "TMPDIR"},
+    {SETTING_OF_TMP,      "TMPDIR XDG_CACHE_HOME"},
     {SETTING_FILE,        "SSL_CERT_FILE SSL_CERT_DIR REQUESTS_CA_BUNDLE CURL_CA_BUNDLE GIT_SSL_CAINFO AWS_CA_BUNDLE "
                           "NODE_EXTRA_CA_CERTS PIP_CERT CONDA_SSL_VERIFY MAMBA_SSL_VERIFY "
                           "PIP_CONFIG_FILE UV_CONFIG_FILE CONDARC MAMBARC NCCL_CONF_FILE NCCL_TOPO_FILE NCCL_GRAPH_FILE"},
@@ -36,7 +39,20 @@ static const struct { setting_kind_t kind; const char *patterns; } table[] = {
     {SETTING_PLAIN,       "HTTP_PROXY HTTPS_PROXY ALL_PROXY NO_PROXY http_proxy https_proxy all_proxy no_proxy "
                           "NCCL_* TORCH_NCCL_* OFI_NCCL_* RCCL_* GLOO_* FI_* UCX_* "
                           "CUDA_* CUDNN_* HSA_* ROCM_* TRITON_* TORCH_CUDA_ARCH_LIST "
-                          "HF_* TRANSFORMERS_OFFLINE DO_NOT_TRACK DISABLE_TELEMETRY"}};
+                          "HF_* TRANSFORMERS_OFFLINE DO_NOT_TRACK DISABLE_TELEMETRY"},
+    {SETTING_OF_LAUNCH,   "NEXUS_* LOOMOS_* RANK *LOCAL_RANK *NODE_RANK *WORLD_RANK *WORLD_SIZE GROUP_RANK ROLE_RANK ROLE_NAME "
+                          "MASTER_ADDR MASTER_PORT TORCHELASTIC_* PET_* ACCELERATE_USE_* HOROVOD_*RANK HOROVOD_*SIZE TF_CONFIG "
+                          "SLURM* SRUN_* PBS_* LSB_* JSM_* SGE_* PALS_* FLUX_* KUBERNETES_* "
+                          "PMI_* HYDRA_CONTROL_FD MPI_LOCAL* MV2_COMM_* OMPI_COMM* OMPI_APP_* OMPI_ARGV OMPI_FI[LR]* OMPI_NUM_* "
+                          "OMPI_UNIVERSE_SIZE OMPI_MCA_ess OMPI_MCA_ess_base_* OMPI_MCA_pmix OMPI_MCA_initial_wdir "
+                          "OMPI_MCA_orte_*launch* OMPI_MCA_orte_*_uri OMPI_MCA_orte_*num* OMPI_MCA_orte_*_rank "
+                          "OMPI_MCA_orte_*_session_dir OMPI_MCA_orte_precondition_* OMPI_MCA_num_* PMIX_!(MCA_*|*PREFIX) "
+                          "*_VISIBLE_DEVICES GPU_DEVICE_ORDINAL *_NUM_THREADS OMP_PLACES OMP_PROC_BIND *_AFFINITY "
+                          "_ PWD OLDPWD SHLVL PS[0-4] TERM* COLORTERM LS_COLORS COLUMNS LINES TMUX* STY *DISPLAY MPLBACKEND JPY_* "
+                          "SSH_* SUDO_* DBUS_* XDG_SESSION_* XDG_RUNTIME_DIR INVOCATION_ID JOURNAL_STREAM SYSTEMD_* LISTEN_* "
+                          "WATCHDOG_* PYTHONHOME CONDA_* MAMBA_ROOT_PREFIX"},
+    {SETTING_SECRET,      "*PASS* *PWD* *_PW *AUTH* *CREDENTIAL* *KEY *_PIN *COOKIE* *_DSN *WEBHOOK* KRB5*"},
+    {SETTING_OF_LIBRARY,  "*_MCA_* I_MPI_* MPICH_* PYTORCH_* TORCH* OMP_* KMP_* MKL_* OPENBLAS_* CUBLAS_* XLA_* JAX_*"}};
 /* clang-format on */
 
 setting_kind_t setting_find_kind (const char *name)
@@ -45,10 +61,21 @@ setting_kind_t setting_find_kind (const char *name)
     for (size_t i = 0; i < sizeof (table) / sizeof (*table); i++)
         for (const char *at = table[i].patterns; *at; at += strspn (at, " ")) {
             at += snprintf (pattern, sizeof (pattern), "%.*s", (int)strcspn (at, " "), at);
-            if (!fnmatch (pattern, name, 0))
+            if (!fnmatch (pattern, name, FNM_EXTMATCH | (table[i].kind == SETTING_SECRET ? FNM_CASEFOLD : 0)))
                 return table[i].kind;
         }
     return SETTING_UNKNOWN;
+}
+
+bool setting_is_other (const setting_t *self)
+{
+    return self->kind <= SETTING_OF_LIBRARY && !self->file;
+}
+
+bool settings_is_owner (const char *user)
+{
+    const char *owner = getenv (SETTINGS_OWNER_VARIABLE); /* NOLINT(concurrency-mt-unsafe): no thread changes it */
+    return owner && user && *owner && !strcmp (owner, user);
 }
 
 /*  ---- reading -------------------------------------------------------------------------------- */
@@ -72,7 +99,8 @@ settings_t settings_read (const view_t *view, arena_t *arena)
             continue;
         const char *name = arena_strndup (arena, *item, (size_t)(equals - *item));
         const setting_kind_t kind = setting_find_kind (name);
-        if (kind && (equals[1] || kind < SETTING_PLAIN))
+        const bool is_name = !fnmatch ("[A-Za-z_]*([A-Za-z0-9_])", name, FNM_EXTMATCH); /* not a function of bash */
+        if (is_name && (equals[1] || kind < SETTING_PLAIN))
             *array_add (&list) = (setting_t){name, equals + 1, kind,
                                              .has_password = tool_files_is_private (equals + 1)};
     }
@@ -149,7 +177,7 @@ void settings_log (const view_t *view, log_t *log)
 {
     arena_t arena = {.limit = 0};
     const settings_t all = settings_read (view, &arena);
-    const char *taken = "", *given = "", *withheld = "";
+    const char *taken = "", *given = "", *withheld = "", *doubted = "";
     for (size_t i = 0; i < all.count; i++) {
         const setting_t *setting = &all.items[i];
         const setting_verdict_t verdict = setting_judge (setting, view, &arena);
@@ -162,7 +190,9 @@ void settings_log (const view_t *view, log_t *log)
                          "jobs that see the folder HF_HOME can read your token in it: share only "
                          "its folder hub, and name that in HF_HUB_CACHE",
                          LOG_TEXT ("path", setting->value));
-        if (verdict.note)
+        if (setting_is_other (setting) && !other_variables_give (setting, &(recipient_t){.view = view}, &arena))
+            append_name (&doubted, setting, &arena);
+        else if (verdict.note)
             log_warning (log, "a setting of this machine does not work in isolated jobs",
                          LOG_TEXT ("reason", verdict.note),
                          LOG_TEXT ("from", setting->file ? setting->file : "a variable"));
@@ -179,6 +209,9 @@ void settings_log (const view_t *view, log_t *log)
     if (*withheld)
         log_info (log, "jobs do not get these settings; each job can bring its own env and secrets",
                   LOG_TEXT ("names", withheld));
+    if (*doubted)
+        log_info (log, "other users' jobs do not get these variables, which may have secrets or hidden paths",
+                  LOG_TEXT ("names", doubted));
     if (*given)
         log_warning (log,
                      "jobs can read the passwords in these variables; unset them if that is wrong",

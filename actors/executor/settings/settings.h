@@ -1,6 +1,7 @@
 /*  settings - which settings of its machine a worker gives to jobs
 
     One table says what becomes of each variable. It serves ranks, set-ups, images and the worker's service.
+    other_variables.h decides by the value about those that it lacks.
     An isolated task has another home, and an image also another /etc. So it gets what the files of pip, uv,
     conda and NCCL say there as variables (tool_files.h).
 
@@ -13,6 +14,8 @@
 
 typedef enum {
     SETTING_UNKNOWN,
+    SETTING_OF_LIBRARY, /* as unknown, but its words are no secrets */
+    SETTING_OF_LAUNCH,  /* it describes the worker's own process: its launcher, its terminal, its cores */
     SETTING_SECRET,
     SETTING_PERSONAL,    /* a habit of the owner, such as the cache of an installer */
     SETTING_UNSUPPORTED, /* it says where packages come from, but no variable can give it to a job */
@@ -44,7 +47,14 @@ typedef struct {
     size_t count;
 } settings_t;
 
+/*  The variable that names the user of the cluster who has started the worker. */
+#define SETTINGS_OWNER_VARIABLE "NEXUS_WORKER_OWNER"
+
 setting_kind_t setting_find_kind (const char *name);
+/*  Returns true if other_variables.h decides about it. */
+bool setting_is_other (const setting_t *self);
+/*  Returns true if the worker's variables belong to this user of the cluster. Accepts NULL. */
+bool settings_is_owner (const char *user);
 
 /*  Returns the settings of this process. view: of an isolated task, or NULL. The arena must have no limit. */
 settings_t settings_read (const view_t *view, arena_t *arena);
