@@ -45,15 +45,17 @@
 
     Delivery. Messages between two actors arrive in order while a connection lasts, and at most
     once. While there is no connection, or the peer is slow, messages wait: up to queue_count_max
-    messages and queue_bytes_max bytes for each peer, and up to queue_ms; on a lane that time does not
-    run while the connection works. Then they are dropped, and the sender of a request gets a failure
-    record. Dropped messages are counted in nexus_link_dropped_total{reason}.
+    messages and queue_bytes_max bytes for each peer, and up to queue_ms; that time does not run
+    while the connection works. Then they are dropped. The sender of a request gets a failure record
+    if the request is dropped, or if its reply finds the queue full. Dropped messages are counted in
+    nexus_link_dropped_total{reason}.
 
     Limits for peers. A peer may have a limited number of bytes in flight to this node: its credit,
     one frame and 1 MiB; or 8 KiB before its hello. That covers all flows of a connection. The link
     ends a connection that exceeds this, and counts it in nexus_link_exceeded_total. The bytes that
     the kernel has received are compared with the messages that have arrived (link_budget.h), so a
-    message that never ends is found, too.
+    message that never ends is found, too. A peer gets no further credit while many of its messages
+    wait for their actors (link_intake.h). No limit depends on its speed.
 
     Caveats. A request from another node can't be forwarded to a third one. The data of a received
     payload is aligned to 8 bytes only.
@@ -92,7 +94,7 @@ typedef struct {
     bool data;              /* this link is for data messages */
     size_t queue_count_max; /* for each peer; 0: 16,384 */
     size_t
-        queue_bytes_max; /* for each peer; 0: 64 MiB for masters, 16 MiB for others; data: 512 MiB */
+        queue_bytes_max; /* for each peer; 0: 80 MiB for masters and plugins, else 16; data: 512 */
     int64_t queue_ms;    /* 0: 10,000 */
     size_t connections_max; /* that peers have opened; 0: 8,192 */
     /*  The masters that must accept this process before it sends anything: see runtime/claim.h. */
@@ -213,7 +215,8 @@ RECORD_DECLARE (link_status, LINK_STATUS)
     F (UINT,   threads,     _, .since = 2, .max = 65535, .doc = "How many threads of the sender encrypt for this link.") \
     F (BOOL,   follows_keys, _, .since = 2, .doc = "The sender can follow a peer that replaces its key.") \
     F (KEY,    next_credential, _, .since = 2, .doc = "The key with which the sender is about to authenticate; zero: it keeps its key.") \
-    F (BOOL,   overtaking,  _, .since = 5, .doc = "The sender accepts frames that overtake others.")
+    F (BOOL,   overtaking,  _, .since = 5, .doc = "The sender accepts frames that overtake others.") \
+    F (BOOL,   any_rate,    _, .since = 7, .doc = "The sender accepts all that its credit allows, at any rate.")
 RECORD_DECLARE (link_hello, LINK_HELLO)
 
 #define LINK_REFUSAL(F)                                                                                \
@@ -225,7 +228,7 @@ RECORD_DECLARE (link_refusal, LINK_REFUSAL)
 
 /*  Each frame costs its size and 1/1,024 of the window. */
 #define LINK_CREDIT(F)                                                                                 \
-    F (UINT, received, _, .unit = "bytes", .doc = "The cost of all frames received on this connection.") \
+    F (UINT, received, _, .unit = "bytes", .doc = "The cost of all frames delivered from this connection.") \
     F (UINT, arrived,  _, .since = 2, .unit = "bytes", .doc = "What the kernel has received on it. It also grows within a frame.")
 RECORD_DECLARE (link_credit, LINK_CREDIT)
 

@@ -739,25 +739,95 @@ static void a_peer_that_reads_nothing_is_bounded (void **state)
     enemy_close (&mute);
 }
 
-/*  A frame of 4 MB contains more messages than the limit allows, because they use ten times as
+static double count_link (const char *name, const char *labels)
+{
+    return metric_value (metrics_counter (runtime_metrics (node.runtime), name, "", labels));
+}
+
+static double count_decoded (void)
+{
+    return count_link ("nexus_link_messages_total", "link=\"link\",direction=\"in\"");
+}
+
+/*  A frame of 4 MB contains more messages than may wait for an actor, because they use ten times as
     much memory. */
-static void a_flood_is_dropped (void **state)
+static void a_peer_that_ignores_its_credit_is_cut_off (void **state)
 {
     (void)state;
     enemy_t enemy;
     member_open (&enemy, ROLE_WORKER, NULL);
     assert_true (member_is_greeted (&enemy));
+    node.seen.stands_still = true;
     buffer_t out = {0};
     double count = 0;
     for (; out.size < 4000000; count++)
         append (&out, &ping_record, &(ping_t){0}, "app");
-    enemy_send (&enemy, out.data, out.size);
-    assert_true (
-        WAIT_FOR (node_dropped (&node, "flood") + (double)node.seen.messages == count, 20000));
-    assert_true (node_dropped (&node, "flood") > 0 && node.seen.messages > 0);
+    for (int i = 0; i < 5; i++) {
+        enemy_send (&enemy, out.data, out.size);
+        assert_true (WAIT_FOR (count_decoded () > 0, WAIT_MS));
+    }
+    const bool is_cut_off =
+        WAIT_FOR (count_link ("nexus_link_exceeded_total", "link=\"link\"") > 0, WAIT_MS);
+    const double decoded = count_decoded ();
+    node.seen.stands_still = false;
+    assert_true (is_cut_off && decoded < count);
+    buffer_free (&out);
+    enemy_close (&enemy);
+    assert_true (WAIT_FOR (node.seen.downs == 1, WAIT_MS));
+    assert_true (WAIT_FOR ((double)node.seen.messages == count_decoded (), WAIT_MS));
+    expect_service ();
+}
+
+/*  Joiners get no credit. */
+static void the_flood_of_a_joiner_is_dropped (void **state)
+{
+    (void)state;
+    enemy_t enemy;
+    member_open (&enemy, ROLE_JOINER, NULL);
+    assert_true (member_is_greeted (&enemy));
+    node.seen.stands_still = true;
+    buffer_t out = {0};
+    double count = 0, sent = 0;
+    for (; out.size < 4000; count++)
+        append (&out, &join_record, &(join_t){0}, "app");
+    for (; sent < 200000 && !node_dropped (&node, "flood"); sent += count) {
+        enemy_send (&enemy, out.data, out.size);
+        if (!WAIT_FOR (count_decoded () + node_dropped (&node, "flood") == sent + count, WAIT_MS))
+            break;
+    }
+    node.seen.stands_still = false;
+    assert_true (node_dropped (&node, "flood") > 0);
     buffer_free (&out);
     enemy_close (&enemy);
     expect_service ();
+}
+
+/*  A node of 0.6.0 gives credit at once, and then drops what exceeds 32 MiB in 100 ms. */
+static void a_peer_without_any_rate_gets_10_mib_in_a_tick (void **state)
+{
+    (void)state;
+    enum { COUNT = 60, SIZE = 1000000 };
+    static uint8_t data[SIZE];
+    enemy_t old;
+    member_open (&old, ROLE_MASTER, NULL);
+    assert_true (member_is_greeted (&old));
+    node_t target = {.pair = old.pair};
+    const int64_t began_ms = test_now_ms ();
+    for (int i = 0; i < COUNT; i++)
+        node_send (&node, &target, &ping_record, &(ping_t){.data = {data, SIZE}}, NULL);
+    link_credit_t credit = {0};
+    for (int received = 0; received < COUNT;) {
+        uint8_t head[1];
+        const int size = zmq_recv (old.socket, head, sizeof head, 0);
+        assert_true (size > 0);
+        if (size < SIZE)
+            continue; /* a record of the link */
+        received++;
+        credit.received += (uint64_t)size + (8 << 10);
+        enemy_say (&old, &link_credit_record, &credit, "");
+    }
+    assert_true (test_now_ms () - began_ms >= 400);
+    enemy_close (&old);
 }
 
 #define HOSTILE(test) cmocka_unit_test_setup_teardown (test, open_node, close_node)
@@ -780,7 +850,9 @@ int main (void)
         HOSTILE (a_member_has_its_role_only),
         HOSTILE (only_who_was_asked_may_answer),
         HOSTILE (a_peer_that_reads_nothing_is_bounded),
-        HOSTILE (a_flood_is_dropped),
+        HOSTILE (a_peer_that_ignores_its_credit_is_cut_off),
+        HOSTILE (the_flood_of_a_joiner_is_dropped),
+        HOSTILE (a_peer_without_any_rate_gets_10_mib_in_a_tick),
         HOSTILE (a_task_may_speak_the_version_before),
     };
     return cmocka_run_group_tests_name ("hostile", tests, NULL, NULL);

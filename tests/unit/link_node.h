@@ -71,6 +71,7 @@ typedef struct {
     _Atomic uint64_t peer_incarnation;
     _Atomic uint64_t payload_size, payload_sum; /* of the last ping */
     record_key_t from;                          /* of the last ping; read after messages */
+    _Atomic bool stands_still;                  /* a test sets it */
 } seen_t;
 
 typedef struct {
@@ -85,6 +86,7 @@ typedef struct {
     const char *endpoint, *lane_endpoint; /* to bind, or NULL */
     char bound[256], lane_bound[256];
     int io_threads; /* 0: 2 */
+    FILE *log_file; /* gets all lines; or NULL */
     seen_t seen;
 } node_t;
 
@@ -150,6 +152,8 @@ static inline void app_receive (void *state, context_t *ctx, const message_t *me
     const chunk_t *chunk = message_body (message, chunk);
     const peer_event_t *event = message_body (message, peer_event);
     const failure_t *failure = message_body (message, failure);
+    while (self->seen->stands_still)
+        usleep (1000);
     if (ping && message->flags & MESSAGE_REPLY) {
         atomic_store (&self->seen->answer, ping->number);
         atomic_fetch_add (&self->seen->answers, 1);
@@ -208,7 +212,8 @@ static inline void node_start (node_t *self)
 {
     nexus_error_t error;
     const char *level = getenv ("LINK_LOG");
-    self->log = log_new (2, false, level ? LOG_LEVEL_DEBUG : LOG_LEVEL_ERROR, self->name);
+    self->log = log_new (self->log_file ? fileno (self->log_file) : 2, false,
+                         level || self->log_file ? LOG_LEVEL_DEBUG : LOG_LEVEL_ERROR, self->name);
     runtime_config_t config = {.name = self->name,
                                .key = self->pair.public_key,
                                .log = self->log,

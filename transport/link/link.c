@@ -239,6 +239,8 @@ static void link_end_turn (void *state, context_t *ctx)
     link_t *self = state;
     keys_check (self);
     keys_step (self);
+    if (self->config->data) /* an actor that sends has also taken messages */
+        deliver_waiting (self);
     peer_t *next;
     for (peer_t *peer = self->waiting; peer; peer = next) {
         next = peer->waiting_next;
@@ -258,6 +260,7 @@ static void tick (link_t *self)
         next = peer->next;
         if (peer->permitted && peer->entry.not_after_ms && !peer_is_permitted (self, peer))
             keys_cut_off (self, peer);
+        peer->tick_bytes = 0;
         if (peer->waiting)
             send_expire (self, peer);
         if (self->ticks % WATCH_TICKS == peer->key.bytes[2] % WATCH_TICKS)
@@ -274,7 +277,7 @@ static void tick (link_t *self)
             for the budget until a message follows: see link_budget.h. */
         if (probe && peer->out.open)
             connection_send_credit (self, peer, &peer->out);
-        if (peer_is_unused (peer))
+        if (peer_is_unused (peer) && !deliver_is_pending (peer))
             peer_forget (self, peer);
     }
 }
@@ -282,6 +285,7 @@ static void tick (link_t *self)
 static void step (link_t *self)
 {
     receive_check_budgets (self);
+    deliver_waiting (self);
     bundles_step (self);
     measure_step (self);
     for (peer_t *peer = self->dialled; peer && self->config->data; peer = peer->dial->next) {

@@ -146,6 +146,7 @@ void connection_send_hello (link_t *self, peer_t *peer, connection_t *connection
         .threads = link_socket_threads (&self->profile),
         .follows_keys = true,
         .overtaking = self->config->data,
+        .any_rate = true,
         .next_credential = connection->local ? (record_key_t){{0}} : self->rekey.key.public_key,
     };
     int rc = connection_send_record (self, peer, connection, &link_hello_record, &hello);
@@ -156,10 +157,10 @@ void connection_send_hello (link_t *self, peer_t *peer, connection_t *connection
 
 void connection_send_credit (link_t *self, peer_t *peer, connection_t *connection)
 {
-    link_credit_t credit = {.received = connection->received,
+    link_credit_t credit = {.received = link_intake_credit (&connection->intake, connection->received),
                             .arrived = connection->watch.received};
     if (connection_send_record (self, peer, connection, &link_credit_record, &credit) == 0)
-        connection->credited = connection->received;
+        connection->credited = credit.received;
     else if (errno != EAGAIN)
         peer_close_connection (self, peer, connection);
 }

@@ -3,9 +3,6 @@
 
 #include <stdlib.h>
 
-#define FLOOD_BYTES ((size_t)32 << 20) /* that the messages of one peer may take in memory ... */
-#define FLOOD_MS    100                /* ... within this time */
-
 /*  ---- payloads ------------------------------------------------------------------ */
 
 static void release_received (void *context)
@@ -52,26 +49,20 @@ static const record_t *permitted (link_t *self, peer_t *peer, const link_envelop
     return entry->kind;
 }
 
-/*  Messages wait for their actors in memory, where they take much more space than on the wire. So
-    each peer has a limit for a short time. Masters have none. */
-static bool floods (link_t *self, peer_t *peer)
-{
-    int64_t now = context_now (self->ctx);
-    if (self->config->data || peer->entry.role == ROLE_MASTER)
-        return false;
-    if (now - peer->flood_since_ns >= MS_TO_NS (FLOOD_MS)) {
-        peer->flood_since_ns = now;
-        peer->flood_bytes = 0;
-    }
-    return peer->flood_bytes > FLOOD_BYTES;
-}
+/*  Where the messages of a frame come from. */
+typedef struct {
+    link_t *self;
+    peer_t *peer; /* or its channel */
+} source_t;
 
-static void deliver (link_t *self, peer_t *peer, const link_envelope_t *envelope, payload_t *bulk)
+static void deliver (link_t *self, peer_t *peer, backlog_t *backlog,
+                     const link_envelope_t *envelope, payload_t *bulk)
 {
     const record_t *kind = permitted (self, peer, envelope);
     if (!kind)
         return;
-    if (floods (self, peer)) {
+    /*  Joiners share a key, so credit cannot stop them. Each has one request at a time. */
+    if (peer->entry.role == ROLE_JOINER && backlog_bytes (backlog) >= LINK_BACKLOG_BYTES) {
         link_drop (self, peer, DROP_FLOOD, kind->name);
         return;
     }
@@ -96,9 +87,52 @@ static void deliver (link_t *self, peer_t *peer, const link_envelope_t *envelope
         message->payload = payload_retain (bulk);
         message->size += message->payload->size;
     }
-    peer->flood_bytes += message->size;
+    backlog_add (backlog, message);
     metric_add (self->metrics.messages_in, 1);
     runtime_send (context_runtime (self->ctx), &message);
+}
+
+static void deliver_next (void *context, link_frame_t *rest, payload_t *bulk)
+{
+    const source_t *source = context;
+    peer_t *peer = source->peer;
+    link_envelope_t envelope;
+    if (link_frame_next (rest, &envelope) != 1) {
+        link_drop (source->self, peer, DROP_MALFORMED, "invalid envelope");
+        rest->at = rest->end;
+        return;
+    }
+    bool with_payload = envelope.flags & LINK_PAYLOAD;
+    if (!*envelope.to_actor || with_payload != (rest->at == rest->end && bulk))
+        link_drop (source->self, peer, DROP_MALFORMED, "an envelope does not match its frame");
+    else
+        deliver (source->self, peer->first ? peer->first : peer, peer->backlog, &envelope,
+                 with_payload ? bulk : NULL);
+}
+
+/*  ---- frames --------------------------------------------------------------------- */
+
+/*  The control messages of a master do not wait, because one slow actor would hold up Raft. */
+static size_t backlog_max (const link_t *self, const peer_t *peer)
+{
+    if (self->config->data)
+        return LANE_BACKLOG_BYTES / (self->up_count ? self->up_count : 1);
+    const role_t role = peer->entry.role;
+    return role == ROLE_MASTER || role == ROLE_JOINER ? SIZE_MAX : LINK_BACKLOG_BYTES;
+}
+
+static link_intake_sink_t sink_of (source_t *source)
+{
+    return (link_intake_sink_t){source->peer->backlog, backlog_max (source->self, source->peer),
+                                deliver_next, source};
+}
+
+static void give_credit (link_t *self, peer_t *peer, connection_t *connection)
+{
+    self->frames_wait |= connection->intake.items.count > 0;
+    const uint64_t credit = link_intake_credit (&connection->intake, connection->received);
+    if (connection->open && credit - connection->credited >= self->window / 4)
+        connection_send_credit (self, peer, connection);
 }
 
 /*  A peer may send a frame while its window is not full. So it can exceed its window by one frame.
@@ -114,6 +148,14 @@ static bool exceeds_credit (link_t *self, peer_t *peer, const connection_t *conn
     return true;
 }
 
+static bool has_overtaken (const connection_t *connection, const uint8_t *data, size_t size)
+{
+    link_envelope_t first;
+    return connection->flows.far &&
+           link_frame_next (&(link_frame_t){data, data + size}, &first) == 1 &&
+           first.flags & LINK_OVERTAKES;
+}
+
 void deliver_all (link_t *self, peer_t *peer, connection_t *connection, const uint8_t *data,
                   size_t size, payload_t *bulk)
 {
@@ -123,22 +165,41 @@ void deliver_all (link_t *self, peer_t *peer, connection_t *connection, const ui
     connection->received += connection_cost (self, bytes);
     if (exceeds_credit (self, peer, connection))
         return;
+    const link_intake_sink_t sink = sink_of (&(source_t){self, peer});
+    link_intake_add (&connection->intake, &sink,
+                     (link_intake_frame_t){.rest = {data, data + size},
+                                           .bulk = bulk,
+                                           .cost = connection_cost (self, bytes),
+                                           .overtakes = has_overtaken (connection, data, size)});
+    give_credit (self, peer, connection);
+}
 
-    link_frame_t frame = {data, data + size};
-    link_envelope_t envelope;
-    int rc;
-    while ((rc = link_frame_next (&frame, &envelope)) == 1) {
-        bool with_payload = envelope.flags & LINK_PAYLOAD;
-        bool last = frame.at == frame.end;
-        if (!*envelope.to_actor || with_payload != (last && bulk))
-            link_drop (self, peer, DROP_MALFORMED, "an envelope does not match its frame");
-        else
-            deliver (self, peer->first ? peer->first : peer, &envelope, with_payload ? bulk : NULL);
+static void resume (link_t *self, peer_t *peer, connection_t *connection)
+{
+    if (!peer_is_permitted (self, peer))
+        link_intake_clear (&connection->intake);
+    if (!connection->intake.items.count)
+        return;
+    const link_intake_sink_t sink = sink_of (&(source_t){self, peer});
+    link_intake_resume (&connection->intake, &sink);
+    give_credit (self, peer, connection);
+}
+
+bool deliver_is_pending (const peer_t *peer)
+{
+    return peer->in.intake.items.count || peer->out.intake.items.count ||
+           backlog_bytes (peer->backlog);
+}
+
+void deliver_waiting (link_t *self)
+{
+    if (!self->frames_wait)
+        return;
+    self->frames_wait = false;
+    for (peer_t *peer = self->peers; peer; peer = peer->next) {
+        resume (self, peer, &peer->in);
+        resume (self, peer, &peer->out);
     }
-    if (rc == -1)
-        link_drop (self, peer, DROP_MALFORMED, "invalid envelope");
-    if (connection->received - connection->credited >= self->window / 4)
-        connection_send_credit (self, peer, connection);
 }
 
 void deliver_joined (link_t *self, peer_t *peer, connection_t *connection)
@@ -151,19 +212,11 @@ void deliver_joined (link_t *self, peer_t *peer, connection_t *connection)
     }
 }
 
-static bool has_overtaken (zmq_msg_t *head)
-{
-    const uint8_t *data = zmq_msg_data (head);
-    link_envelope_t first;
-    return link_frame_next (&(link_frame_t){data, data + zmq_msg_size (head)}, &first) == 1 &&
-           first.flags & LINK_OVERTAKES;
-}
-
 void deliver_plain (link_t *self, peer_t *peer, connection_t *connection, zmq_msg_t *head,
                     zmq_msg_t *bulk)
 {
     payload_t *payload = bulk ? deliver_take_payload (bulk) : NULL;
-    if (connection->flows.far && has_overtaken (head))
+    if (has_overtaken (connection, zmq_msg_data (head), zmq_msg_size (head)))
         connection->received_ahead +=
             connection_cost (self, zmq_msg_size (head) + (payload ? payload->size : 0));
     deliver_all (self, peer, connection, zmq_msg_data (head), zmq_msg_size (head), payload);

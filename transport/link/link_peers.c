@@ -46,6 +46,7 @@ static peer_t *add_peer (link_t *self, const keyring_entry_t *entry, uint64_t ge
     peer->generation = generation;
     peer->permitted = true;
     peer->out.fd = peer->in.fd = -1;
+    peer->backlog = backlog_new ();
     peer->next = self->peers;
     if (peer->next)
         peer->next->previous = peer;
@@ -110,6 +111,9 @@ void peer_forget (link_t *self, peer_t *peer)
         self->peers = peer->next;
     link_queue_free (&peer->queue);
     link_queue_free (&peer->urgent);
+    link_intake_clear (&peer->in.intake);
+    link_intake_clear (&peer->out.intake);
+    backlog_release (&peer->backlog);
     buffer_free (&peer->pieces);
     free (peer);
 }
@@ -163,6 +167,8 @@ void peer_close_connection (link_t *self, peer_t *peer, connection_t *connection
 {
     peer->interrupted |= connection->open;
     connection_end_bundle (connection);
+    if (!self->config->data) /* the peer of a lane hangs up when its frames have arrived */
+        link_intake_clear (&connection->intake);
     connection->open = false;
     connection->fd = -1;
     if (peer->route == connection)
@@ -191,15 +197,41 @@ const drop_reason_t link_drop_reasons[DROPS] = {
     [DROP_ROLE]         = {"role",         "a node with this role may not send this kind of message", NEXUS_DENIED},
     [DROP_VERSION]      = {"version",      "the peer has another version of the protocol", NEXUS_INVALID},
     [DROP_DEADLINE]     = {"deadline",     "there was no connection to this node in time", NEXUS_UNAVAILABLE},
-    [DROP_QUEUE_FULL]   = {"queue_full",   "too many messages wait for this node", NEXUS_EXHAUSTED},
+    [DROP_QUEUE_FULL]   = {"queue_full",   "too many messages wait for this node", NEXUS_UNAVAILABLE},
     [DROP_TOO_LARGE]    = {"too_large",    "the message is larger than a frame may be", NEXUS_INVALID},
     [DROP_UNKNOWN_PEER] = {"unknown_peer", "the key of this node is not known here", NEXUS_UNAVAILABLE},
     [DROP_FORWARDED]    = {"forwarded",    "a request of another node cannot be forwarded", NEXUS_INVALID},
     [DROP_HANGUP]       = {"hangup",       "the connection to this node was closed here", NEXUS_UNAVAILABLE},
-    [DROP_FLOOD]        = {"flood",        "the peer sends more than its budget allows", NEXUS_EXHAUSTED},
+    [DROP_FLOOD]        = {"flood",        "too many messages of this joiner wait here", NEXUS_EXHAUSTED},
     [DROP_DUPLICATE]    = {"duplicate",    "another process uses the same key", NEXUS_DUPLICATE},
 };
 /* clang-format on */
+
+/*  The keys of ranks, and all keys of a lane, come and go with their jobs. */
+static bool has_key_for_a_job (const link_t *self, const peer_t *peer)
+{
+    return self->config->data || peer->entry.role == ROLE_TASK ||
+           (peer == &self->unknown && !self->config->processes);
+}
+
+/*  Returns whether correct nodes cause such a drop, so that nobody needs to act. */
+static bool is_harmless (const link_t *self, const peer_t *peer, drop_t reason)
+{
+    switch (reason) {
+    case DROP_UNKNOWN_PEER: /* an actor here has not heard yet that the peer has left */
+        return true;
+    case DROP_REVOKED: /* it was on its way at the end of the job */
+        return !peer->permitted && has_key_for_a_job (self, peer);
+    case DROP_HANGUP:
+        return has_key_for_a_job (self, peer);
+    case DROP_DEADLINE: /* a rank that is not connected asks again when it is */
+        return self->config->data && peer->entry.role == ROLE_TASK;
+    case DROP_ROLE: /* a removed worker learns that late */
+        return peer->entry.role == ROLE_REMOVED;
+    default:
+        return false;
+    }
+}
 
 void link_drop (link_t *self, peer_t *peer, drop_t reason, const char *detail)
 {
@@ -207,10 +239,7 @@ void link_drop (link_t *self, peer_t *peer, drop_t reason, const char *detail)
         peer = &self->unknown;
     metric_add (self->metrics.dropped[reason], 1);
     uint64_t times = log_repeat_due (&peer->dropped[reason], context_now (self->ctx));
-    /*  A rank that is not connected asks again when it is. A removed worker learns that late. */
-    bool harmless =
-        (reason == DROP_DEADLINE && self->config->data && peer->entry.role == ROLE_TASK) ||
-        (reason == DROP_ROLE && peer->entry.role == ROLE_REMOVED);
+    const bool harmless = is_harmless (self, peer, reason);
     if (times)
         log_at (context_log (self->ctx), harmless ? LOG_LEVEL_INFO : LOG_LEVEL_WARNING,
                 "dropped a message", LOG_TEXT ("reason", link_drop_reasons[reason].name),

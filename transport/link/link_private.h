@@ -38,6 +38,7 @@
 #include "transport/link/link_anonymous.h"
 #include "transport/link/link_budget.h"
 #include "transport/link/link_frame.h"
+#include "transport/link/link_intake.h"
 #include "transport/link/link_queue.h"
 #include "transport/link/link_socket.h"
 #include "transport/pace/pacer.h"
@@ -112,6 +113,7 @@ typedef struct {
     bool overtakes;              /* it is far, and the peer accepts frames that overtake */
     /*  The parts of sent and received that have overtaken. Such frames take no position. */
     uint64_t sent_ahead, received_ahead;
+    link_intake_t intake; /* frames that are received, and not delivered yet */
     connection_watch_t watch;
     flows_offer_t flows;
     bundle_t *bundle; /* link_flows.h; NULL: it has needed none */
@@ -188,6 +190,7 @@ struct link_peer { /* NOLINT(clang-analyzer-optin.performance.Padding): fields a
     peer_t *channels[CHANNELS]; /* that exist */
     peer_t *first;              /* in a channel: the peer of the control connection; else NULL */
     channel_t channel;
+    backlog_t *backlog; /* of the messages that it has sent; a channel has its own */
 
     /* link_channels.c */
     int64_t used_ns; /* when a channel had its last message */
@@ -198,6 +201,7 @@ struct link_peer { /* NOLINT(clang-analyzer-optin.performance.Padding): fields a
     bool waiting;
     link_queue_t queue;
     link_queue_t urgent; /* messages that may overtake those */
+    size_t tick_bytes;   /* memory of the messages that were sent since the last tick */
 
     /* link_flows.c */
     size_t flows_learned; /* by earlier connections; 0: nothing */
@@ -218,8 +222,7 @@ struct link_peer { /* NOLINT(clang-analyzer-optin.performance.Padding): fields a
     char name[64];           /* in its hello */
     uint64_t version;        /* of its protocol; 0: unknown */
     uint64_t version_logged; /* the log has a line about this version */
-    int64_t flood_since_ns;
-    size_t flood_bytes; /* received since then */
+    bool any_rate;           /* as in its hello */
     bool offers_channels;
     buffer_t pieces; /* of a frame */
 
@@ -307,6 +310,8 @@ struct link_state {
     /* link_flows.c */
     ARRAY (bundle_t *) bundles, due_bundles;
     struct tls_pool *tls; /* NULL: it has no TLS flows */
+
+    bool frames_wait; /* link_deliver.c: in some intake, perhaps */
 
     /* link_measure.c */
     struct {
@@ -537,6 +542,11 @@ payload_t *deliver_take_payload (zmq_msg_t *part);
 /*  Delivers the messages of the next frame of a connection, and gives credit. bulk may be NULL. */
 void deliver_all (link_t *self, peer_t *peer, connection_t *connection, const uint8_t *data,
                   size_t size, payload_t *bulk);
+/*  Delivers the frames that wait for the actors of this node, as far as these have caught up. */
+void deliver_waiting (link_t *self);
+/*  Returns whether messages of the peer have not reached their actors. It must then not be forgotten, or
+    its next connection would get a new backlog. */
+bool deliver_is_pending (const peer_t *peer);
 /*  Delivers the frames that flows have brought, as far as it is their turn. */
 void deliver_joined (link_t *self, peer_t *peer, connection_t *connection);
 /*  Does both for a frame that has come without pieces. */

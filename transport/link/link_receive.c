@@ -235,6 +235,7 @@ static void open_connection (link_t *self, peer_t *peer, connection_t *connectio
     service_note_known (self, peer, hello->known);
     snprintf (peer->name, sizeof peer->name, "%s", hello->name ? hello->name : "");
     peer->offers_channels = hello->channels && peer->entry.role == ROLE_MASTER;
+    peer->any_rate = hello->any_rate;
     keys_read_hello (self, peer, connection, hello);
     channel_watch (self, peer, connection->fd);
     connection->flows.threads = (size_t)hello->threads;
@@ -244,6 +245,7 @@ static void open_connection (link_t *self, peer_t *peer, connection_t *connectio
     connection->window = hello->window < self->window ? hello->window : self->window;
     connection->sent = connection->acknowledged = 0;
     connection->received = connection->credited = 0;
+    link_intake_clear (&connection->intake);
     connection->overtakes = connection->flows.far && hello->overtaking;
     connection->sent_ahead = connection->received_ahead = 0;
     service_announce (self, peer, connection);
@@ -299,6 +301,7 @@ static void accept_hello (link_t *self, peer_t *peer, connection_t *connection,
     if (in->open && peer->entry.role != ROLE_JOINER)
         accept_count_anonymous (self, in->fd);
     connection_end_bundle (in);
+    link_intake_clear (&in->intake);
     *in = *connection;
     in->local = accept_is_local (self, in->fd);
     if (self->config->data && peer->entry.role != ROLE_JOINER)

@@ -4,7 +4,12 @@
 #include <stdio.h>
 #include <string.h>
 
-enum { OVERTAKING_BYTES_MAX = 256 << 10 }; /* of a message */
+enum {
+    OVERTAKING_BYTES_MAX = 256 << 10, /* of a message */
+    /*  A node of 0.6.0 drops what exceeds 32 MiB in 100 ms, unless a master sends it. In that time it
+        can get the messages of two ticks, and those that were in flight. */
+    LIMITED_TICK_BYTES = 10 << 20
+};
 
 /*  ---- the queue ------------------------------------------------------------ */
 
@@ -33,20 +38,27 @@ static void remove_waiting (link_t *self, peer_t *peer)
         self->waiting = peer->waiting_next;
 }
 
+/*  Returns the reply that reports a dropped request or reply. */
+static message_t *new_failure (const message_t *dropped, const address_t *to, const address_t *from,
+                               drop_t reason)
+{
+    char name[64], text[200];
+    snprintf (text, sizeof text, "%s: %s", address_text (&dropped->to, name),
+              link_drop_reasons[reason].text);
+    failure_t failure = {.code = (uint64_t)link_drop_reasons[reason].code, .text = text};
+    message_t *reply = message_new (&failure_record, &failure, NULL, to, from);
+    reply->flags = MESSAGE_REPLY;
+    reply->correlation = dropped->correlation;
+    reply->trace = dropped->trace;
+    return reply;
+}
+
 /*  Drops a message, and replies to a request with a failure record. */
 static void drop_message (link_t *self, peer_t *peer, message_t *message, drop_t reason)
 {
     link_drop (self, peer, reason, message->kind->name);
     if (message->flags & MESSAGE_REQUEST) {
-        char to[64], text[200];
-        snprintf (text, sizeof text, "%s: %s", address_text (&message->to, to),
-                  link_drop_reasons[reason].text);
-        failure_t failure = {.code = (uint64_t)link_drop_reasons[reason].code, .text = text};
-        message_t *reply =
-            message_new (&failure_record, &failure, NULL, &message->from, &message->to);
-        reply->flags = MESSAGE_REPLY;
-        reply->correlation = message->correlation;
-        reply->trace = message->trace;
+        message_t *reply = new_failure (message, &message->from, &message->to, reason);
         runtime_send (context_runtime (self->ctx), &reply);
     }
     message_release (&message);
@@ -73,10 +85,9 @@ static int64_t expiry_of (const link_t *self, const message_t *message)
 
 static void expire_queue (link_t *self, peer_t *peer, link_queue_t *queue)
 {
-    /*  Data and files may wait long for a slow path. If they were dropped, their sender would
-        only repeat them. */
-    if ((self->config->data || peer->channel) && peer->route &&
-        !stall_is_stalled (&peer->route->watch.stall, STALL_PATIENCE_MS))
+    /*  Messages may wait long for a slow path or a slow receiver. If they were dropped, their sender
+        would only repeat them. */
+    if (peer->route && !stall_is_stalled (&peer->route->watch.stall, STALL_PATIENCE_MS))
         for (size_t i = 0; i < queue->count; i++) {
             link_item_t *item = link_queue_at (queue, i);
             item->expires_ns = expiry_of (self, item->message);
@@ -177,6 +188,7 @@ static void sent (link_t *self, peer_t *peer, link_queue_t *queue, size_t count,
     size_t frame_size = bytes - (payload ? payload->size : 0);
     for (size_t i = 0; i < count; i++) {
         message_t *message = link_queue_pop (queue);
+        peer->tick_bytes += message->size;
         if (self->config->data)
             tally_add_data (&self->tally, &peer->key, message, frame_size / count);
         else if (self->config->channels)
@@ -233,6 +245,12 @@ static bool has_credit (const link_t *self, const peer_t *peer, const link_queue
                connection->window + (uint64_t)self->profile.frame_max;
 }
 
+static bool is_too_fast (const link_t *self, const peer_t *peer)
+{
+    return !peer->any_rate && !self->config->data && !self->config->processes &&
+           peer->tick_bytes >= LIMITED_TICK_BYTES;
+}
+
 void send_flush (link_t *self, peer_t *peer)
 {
     if (!peer_is_permitted (self, peer)) {
@@ -240,7 +258,7 @@ void send_flush (link_t *self, peer_t *peer)
         return;
     }
     while ((peer->urgent.count || peer->queue.count) && peer->route) {
-        if (!service_may_send (self) || !peer->route)
+        if (!service_may_send (self) || !peer->route || is_too_fast (self, peer))
             break; /* until the next tick */
         service_announce (self, peer, peer->route);
         link_queue_t *queue = peer->urgent.count ? &peer->urgent : &peer->queue;
@@ -314,7 +332,9 @@ static size_t queue_bytes_max (const link_t *self, const peer_t *peer)
 {
     if (self->config->queue_bytes_max)
         return self->config->queue_bytes_max;
-    return (size_t)MIB * (self->config->data ? 512 : peer->entry.role == ROLE_MASTER ? 64 : 16);
+    /*  A master and a plugin may have 64 open calls, each with 1 MiB of body and its headers. */
+    const bool has_calls = peer->entry.role == ROLE_MASTER || peer->entry.role == ROLE_PLUGIN;
+    return (size_t)MIB * (self->config->data ? 512 : has_calls ? 80 : 16);
 }
 
 /*  On a near connection nothing waits for long, so all messages keep their order. */
@@ -324,6 +344,23 @@ static link_queue_t *choose_queue (const link_t *self, peer_t *peer, const messa
                            message->size <= OVERTAKING_BYTES_MAX &&
                            self->config->overtakes (message);
     return is_urgent ? &peer->urgent : &peer->queue;
+}
+
+static void enqueue (link_t *self, peer_t *peer, link_queue_t *queue, message_t *message)
+{
+    link_queue_push (queue, message, expiry_of (self, message));
+    add_waiting (self, peer);
+}
+
+/*  Drops a message that is too large for the rest of the queue. A reply becomes a failure record, so
+    that the peer repeats its request without waiting for the deadline. The number of messages limits
+    these small records. */
+static void drop_large (link_t *self, peer_t *peer, link_queue_t *queue, message_t *message)
+{
+    if (message->flags & MESSAGE_REPLY)
+        enqueue (self, peer, queue,
+                 new_failure (message, &message->to, &message->from, DROP_QUEUE_FULL));
+    drop_message (self, peer, message, DROP_QUEUE_FULL);
 }
 
 void send_message (link_t *self, peer_t *peer, message_t *message)
@@ -342,11 +379,10 @@ void send_message (link_t *self, peer_t *peer, message_t *message)
         reply_to_joiner (self, peer, message);
     else if (expires <= now)
         drop_message (self, peer, message, DROP_DEADLINE);
-    else if (queue->count >= count_max ||
-             queue->bytes + message->size > queue_bytes_max (self, peer))
+    else if (queue->count >= count_max)
         drop_message (self, peer, message, DROP_QUEUE_FULL);
-    else {
-        link_queue_push (queue, message, expires);
-        add_waiting (self, peer);
-    }
+    else if (queue->bytes + message->size > queue_bytes_max (self, peer))
+        drop_large (self, peer, queue, message);
+    else
+        enqueue (self, peer, queue, message);
 }
