@@ -3,7 +3,6 @@
 
 #include "actors/agent/newest.h"
 #include "actors/protocol/messages/adopted.h"
-#include "actors/protocol/messages/release.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -177,7 +176,7 @@ static void update_rank (const local_ranks_t *self, context_t *ctx, local_rank_t
     const task_order_t *order = find_order (self, local);
     if (view && local->has_joined) {
         char text[WAITS_TEXT_MAX];
-        group_view_t own = rank_view_make (view, &self->args->host, local->follows_keys);
+        group_view_t own = rank_view_make (view, &self->args->host);
         own.waits_for = waits_explain (self->waits, view, text);
         own.waits_for = *own.waits_for ? own.waits_for : view->awaited;
         context_send (ctx, &local->address, &group_view_record, &own);
@@ -215,14 +214,12 @@ bool local_ranks_take_join (local_ranks_t *self, context_t *ctx, const message_t
     }
     const task_join_t *join = message->body;
     const bool has_new_model = !record_equal (&model_size_record, &join->model, &local->model);
-    const bool is_older = !local->release && join->release < RELEASE; /* newer ranks may wait for it */
     local->address = message->from;
     local->has_joined = true;
-    local->follows_keys = join->follows_keys;
     local->model = join->model;
     local->release = join->release;
     update_rank (self, ctx, local);
-    return has_new_model || is_older;
+    return has_new_model;
 }
 
 void local_ranks_take_tasks (local_ranks_t *self, context_t *ctx, const message_t *message)
@@ -289,7 +286,7 @@ void local_ranks_leave (const local_ranks_t *self, adoption_t *adoption)
                       &(adopted_client_t){local->address.node, adopted_text (local->address.actor),
                                           local->job_id, local->rank, local->attempt,
                                           local->pushed, local->pulled, local->has_joined,
-                                          local->follows_keys, local->release});
+                                          .follows_keys = true, local->release});
     }
 }
 
@@ -302,7 +299,6 @@ static void adopt_rank (local_ranks_t *self, const adopted_client_t *former)
                             .pushed = former->pushed,
                             .pulled = former->pulled,
                             .has_joined = former->has_joined,
-                            .follows_keys = former->follows_keys,
                             .release = former->release};
     (void)snprintf (local->job_id, sizeof (local->job_id), "%s", former->job_id);
 }

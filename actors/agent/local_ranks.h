@@ -17,7 +17,7 @@ typedef struct {
     bool stop_sent;
 
     /*  From its task_join. */
-    bool has_joined, follows_keys;
+    bool has_joined;
     model_size_t model;
     uint64_t release;
 

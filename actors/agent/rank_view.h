@@ -1,8 +1,6 @@
 /*  rank_view - names the workers in a group's view by keys that a rank can dial
 
-    A rank knows its own worker by the key in its task file, which is the worker's key at its start. A
-    rank of an earlier release also takes the name of every other worker for its key. So it gets
-    credentials in place of IDs, and sees a rotation as a move to another worker.
+    A rank knows its own worker by the key in its task file, which is the worker's key at its start.
 */
 #pragma once
 
@@ -15,5 +13,5 @@ typedef struct {
 } rank_host_t;
 
 /*  Returns the view for a rank of this worker. It borrows the texts of both arguments. */
-group_view_t rank_view_make (const group_view_t *view, const rank_host_t *own, bool follows_keys);
+group_view_t rank_view_make (const group_view_t *view, const rank_host_t *own);
 void rank_view_free (group_view_t *self);

@@ -13,6 +13,7 @@
 #include "actors/protocol/rules/job_array.h"
 #include "actors/protocol/rules/job_check.h"
 #include "actors/protocol/rules/job_phase.h"
+#include "actors/protocol/rules/upgrade.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -360,8 +361,7 @@ static void renew_shards (application_t *self, job_state_t *state)
     }
 }
 
-/*  Any worker that answers may get a rank later. So the ranks of a training begin with what all
-    of these workers know. */
+/*  The ranks of 0.6.0 use only what all of these workers know. Any of them may get a rank later. */
 static void note_oldest_release (application_t *self, job_t *job)
 {
     worker_t *workers;
@@ -402,6 +402,8 @@ int apply_place_job (application_t *self, const void *body)
     application_add_rows (self, &state, plan->tasks.count);
     if (is_open || (!job->epoch && job_is_resizable (&job->spec)))
         resize_take_plan (self, &state, plan);
+    const bool notes_release = !job->epoch && upgrade_applies (&job->spec) &&
+                               application_has_version (self, CLUSTER_VERSION_0_7);
     for (size_t i = 0; i < plan->tasks.count; i++) {
         const place_t *place = &plan->tasks.items[i];
         task_t *task = &state.tasks[place->number];
@@ -414,6 +416,8 @@ int apply_place_job (application_t *self, const void *body)
         }
         application_place_task (self, &state, task, &worker, place->gpus);
         application_put_task (self, task);
+        if (notes_release && (!i || worker.release < job->release))
+            job->release = worker.release;
     }
     for (size_t i = 0; i < plan->shards.count; i++) {
         shard_t *shard = &state.shards[plan->shards.items[i].number];

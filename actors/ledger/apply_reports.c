@@ -16,6 +16,7 @@
 #include "actors/protocol/rules/metric_name.h"
 #include "actors/protocol/rules/preparation.h"
 #include "actors/protocol/rules/task_memory.h"
+#include "actors/protocol/rules/upgrade.h"
 #include "runtime/planted.h"
 
 #include <inttypes.h>
@@ -210,6 +211,7 @@ static bool another_to_try (application_t *self, const job_state_t *state, const
         if (workers[i].state == WORKER_ACTIVE &&
             (any_site || !strcmp (workers[i].site, last.site)) &&
             worker_has_features (&workers[i], &state->job.spec) &&
+            workers[i].release >= state->job.release &&
             consent_is_given (&workers[i], &state->job) &&
             constraints_accept_worker (&state->job.spec, &workers[i]) &&
             job_matches (&state->job.spec, workers[i].site, &workers[i].resources) &&
@@ -286,11 +288,12 @@ static bool is_expected (const update_tasks_t *command, const job_state_t *state
             job_may_start (&state->job, state->tasks, state->task_count));
 }
 
-/*  Returns true if this end of a rank is due to the preemption of its job. A rank may exit with 0 before its
-    own signal arrives, because the other ranks have stopped. */
-static bool is_preempted_run (const job_state_t *state, const task_state_t *report)
+/*  Returns true if this end of a rank is due to the preemption or the upgrade of its job. A rank may exit with 0
+    before its own signal arrives, because the other ranks have stopped. */
+static bool is_preempted_run (const job_state_t *state, const task_t *task,
+                              const task_state_t *report)
 {
-    return job_is_preempted (&state->job) &&
+    return (job_is_preempted (&state->job) || upgrade_stops (task)) &&
            (report->phase != TASK_SUCCEEDED ||
             (state->task_count > 1 && !PLANTED (SUCCEED_ON_SIGNAL)));
 }
@@ -349,14 +352,17 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
         task->running_clock_ms = task->running_clock_ms ? task->running_clock_ms : clock_ms;
         note_progress (command, task, report);
         state->job.model = model_size_combine (&state->job.model, &report->model);
-        if (report->release && report->release < state->job.oldest_release)
-            state->job.oldest_release = report->release;
+        if (!application_has_version (self, CLUSTER_VERSION_0_7)) {
+            if (report->release && report->release < state->job.oldest_release)
+                state->job.oldest_release = report->release;
+        } else if (upgrade_is_due (&state->job, report->release))
+            application_upgrade (self, state, task, report->release);
         if (task_has_run_long (task, clock_ms))
             application_judge_suspect (self, state, task);
     } else if (stopping)
         application_end_run (self, state, task, TASK_STOPPED,
                              report->exit_code == 128 + SIGKILL ? task->reason : "stopped");
-    else if (is_preempted_run (state, report))
+    else if (is_preempted_run (state, task, report))
         application_leave (self, state, task);
     else if (report->phase == TASK_FAILED && report->not_started)
         fail_start (self, state, task, clock_ms, report);

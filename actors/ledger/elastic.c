@@ -8,6 +8,7 @@
 #include "actors/protocol/rules/gpu_range.h"
 #include "actors/protocol/rules/preparation.h"
 #include "actors/protocol/rules/sizing.h"
+#include "actors/protocol/rules/upgrade.h"
 #include "runtime/planted.h"
 
 #include <inttypes.h>
@@ -29,19 +30,49 @@ const char *application_describe_yield (application_t *self, const task_t *task)
 {
     if (!strcmp (task->yields_to, SIZING_YIELDS_TO))
         return SIZING_RANK_RESTARTS;
+    if (upgrade_stops (task))
+        return UPGRADE_RANK_RESTARTS;
     return yields_to_rank_0 (task)
                ? "gives its place to rank 0"
                : arena_printf (&self->arena, "makes room for job %s, which has a higher priority",
                                task->yields_to);
 }
 
+void application_upgrade (application_t *self, job_state_t *state, const task_t *newer,
+                          uint64_t release)
+{
+    job_t *job = &state->job;
+    worker_t worker;
+    /*  The library may be installed on a worker that has not restarted. */
+    const bool stays =
+        application_get (self, LEDGER_WORKERS, ledger_key_node (&newer->worker), &worker) &&
+        worker.release >= release;
+    application_add_event (
+        self, EVENT_JOB, job->id, -1, record_choice_name (&job_phase_choices, job->phase),
+        arena_printf (&self->arena,
+                      "rank %" PRIu64 " has started with Nexus 0.%" PRIu64 ", so the other ranks "
+                      "save, and start again with that release; this uses no attempt",
+                      newer->rank, release));
+    application_restart_together (self, state, 0);
+    job->release = release;
+    job->epoch++;
+    for (task_t *task = state->tasks; task < state->tasks + state->task_count; task++) {
+        if (!task_is_placed (task) || task->finishing || (task == newer && stays))
+            continue;
+        task->leaving = true;
+        task->yields_to = UPGRADE_YIELDS_TO;
+        task->reason = UPGRADE_RANK_RESTARTS;
+        application_put_task (self, task);
+    }
+}
+
 void application_leave (application_t *self, job_state_t *state, task_t *task)
 {
     worker_t worker = {.name = "", .reason = "drained", .state = WORKER_LOST};
-    task_t *first = &state->tasks[0];
     (void)application_get (self, LEDGER_WORKERS, ledger_key_node (&task->worker), &worker);
-    bool hands_over = yields_to_rank_0 (task) && first->phase == TASK_WAITING &&
-                      worker.state == WORKER_ACTIVE && !PLANTED (NO_HANDOVER);
+    const bool hands_over =
+        yields_to_rank_0 (task) && state->tasks[0].phase == TASK_WAITING && !PLANTED (NO_HANDOVER);
+    task_t *next = upgrade_stops (task) ? task : hands_over ? &state->tasks[0] : NULL;
     task->failures += *task->yields_to && PLANTED (LEAVING_COSTS);
     bool hides_drain = job_is_elastic (&state->job) && strncmp (worker.reason, "drained", 7) != 0 &&
                        worker.state == WORKER_DRAINING && worker.drain;
@@ -53,11 +84,11 @@ void application_leave (application_t *self, job_state_t *state, task_t *task)
         task->reason = application_clip (self, why, 200);
     application_end_run (self, state, task, TASK_WAITING, why);
     state->job.epoch++;
-    if (!hands_over)
+    if (!next || worker.state != WORKER_ACTIVE)
         return;
-    application_place_again (self, state, first, &worker.key,
+    application_place_again (self, state, next, &worker.key,
                              task_resources (&state->job.spec, task).gpus);
-    application_put_task (self, first);
+    application_put_task (self, next);
 }
 
 /*  ---- the job ------------------------------------------------------------------------ */

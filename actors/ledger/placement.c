@@ -7,6 +7,7 @@
 #include "actors/protocol/rules/failures.h"
 #include "actors/protocol/rules/gang.h"
 #include "actors/protocol/rules/gpu_range.h"
+#include "actors/protocol/rules/upgrade.h"
 
 #include <assert.h>
 #include <string.h>
@@ -109,12 +110,21 @@ void application_place_task (application_t *self, const job_state_t *state, task
                      &rank_claim_record, &claim);
 }
 
+/*  An elastic job can go on without the rank, so the scheduler decides when it changes its release. */
+static bool has_fitting_release (application_t *self, const job_t *job, const worker_t *worker)
+{
+    if (job_is_elastic (job) && upgrade_is_due (job, worker->release))
+        return !application_has_version (self, CLUSTER_VERSION_0_7);
+    return worker->release >= job->release;
+}
+
 void application_place_again (application_t *self, const job_state_t *state, task_t *task,
                               const record_key_t *key, uint64_t gpus)
 {
     worker_t worker;
     record_ints_t devices;
     if (application_get (self, LEDGER_WORKERS, ledger_key_node (key), &worker) &&
+        has_fitting_release (self, &state->job, &worker) &&
         application_admits (self, &worker, &state->job) &&
         constraints_accept_worker (&state->job.spec, &worker) &&
         application_choose_gpus (self, &worker, &state->job.spec, gpus, &devices))

@@ -21,7 +21,7 @@ placed_jobs_t application_list_jobs (application_t *self, const record_key_t *wo
 void application_place_task (application_t *self, const job_state_t *state, task_t *task,
                              const worker_t *worker, uint64_t gpus);
 /*  Puts a waiting rank on its last worker again. It gets so many GPUs. If one of them is broken
-    now, the rank continues to wait, for any worker. */
+    now, or the worker's release does not fit, the rank continues to wait, for any worker. */
 void application_place_again (application_t *self, const job_state_t *state, task_t *task,
                               const record_key_t *key, uint64_t gpus);
 /*  Returns true if the worker may get work of the job now: by consent.h and protection.one_user. */

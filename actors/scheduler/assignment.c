@@ -6,6 +6,7 @@
 #include "actors/protocol/tables/job_resume.h"
 #include "actors/protocol/rules/preparation.h"
 #include "actors/protocol/rules/sizing.h"
+#include "actors/protocol/rules/upgrade.h"
 #include "actors/scheduler/shared_gpus.h"
 #include "actors/scheduler/stalls.h"
 
@@ -50,6 +51,7 @@ void assignment_make_view (const cluster_state_t *cluster, const cluster_job_t *
         view->aggregation.quorum = view->min_ranks;
     view->complete = true;
     view->oldest_release = job->job.oldest_release;
+    view->release = job->job.release;
     view->awaits_model = sizing_awaits_model (&job->job, job->tasks, job->task_count);
     view->waits_for = describe_wait (job, arena);
     view->awaited = describe_awaited (job, arena);
@@ -67,10 +69,11 @@ void assignment_make_view (const cluster_state_t *cluster, const cluster_job_t *
             member->node = task->worker;
         if (task->phase == TASK_RUNNING)
             member->key = task->key;
+        if (upgrade_stops (task))
+            view->release = job->job.release - 1;
         view->complete &= view->min_ranks || member->done || task->finishing ||
                           !record_key_is_zero (&member->key);
     }
-    const bool prefers = cluster_job_can_prefer_copies (job);
     for (size_t i = 0; i < job->shard_count; i++) {
         const shard_t *shard = &job->shards[i];
         const cluster_worker_t *host = cluster_find_worker (cluster, &shard->worker);
@@ -80,7 +83,7 @@ void assignment_make_view (const cluster_state_t *cluster, const cluster_job_t *
                             .node = shard->worker,
                             .endpoint = host ? host->worker.lane : "",
                             .ready = shard->phase == SHARD_READY,
-                            .preferred = prefers && shard->preferred};
+                            .preferred = shard->preferred};
         size_t other = job_other_copy (&job->job.spec.aggregation, job->shard_count, i);
         view->complete &= shard->phase == SHARD_READY ||
                           (other < job->shard_count && job->shards[other].phase == SHARD_READY);

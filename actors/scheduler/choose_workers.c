@@ -684,6 +684,7 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
     for (size_t i = 0; i < cluster->worker_count; i++) {
         const resources_t room = devices_room (&cluster->workers[i], job), *free = &room;
         if (!cluster_worker_matches (&cluster->workers[i], &job->job) ||
+            !cluster_worker_has_release (&cluster->workers[i], job) ||
             !worker_has_features (&cluster->workers[i].worker, &job->job.spec))
             continue;
         matching++;
@@ -846,7 +847,7 @@ bool choose_has_other_worker (const cluster_state_t *cluster, const cluster_job_
         const resources_t room = devices_room (other, job);
         if (resources_fit (&room, &spec->resources) && other->gate != GATE_CLOSED &&
             (other->site == worker->site || !job_restarts_together (&job->job)) &&
-            worker_has_features (&other->worker, spec) &&
+            worker_has_features (&other->worker, spec) && cluster_worker_has_release (other, job) &&
             cluster_worker_matches (other, &job->job) &&
             !job_could_not_start (job->tasks, job->task_count, &other->worker.key))
             return true;

@@ -3,6 +3,7 @@
     The tables say which rows have changed (tables_each_change). A job that has changed is taken out of
     everything that counts it, read, and put in again. So the result is that of a read from the start.
 */
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/constraints.h"
 #include "actors/protocol/rules/gpu_range.h"
 #include "actors/scheduler/cluster_state.h"
@@ -189,7 +190,16 @@ static void forget_workers (cluster_state_t *self)
         array_free (&self->workers[i].jobs);
     self->worker_count = self->site_count = self->changes.workers.count = 0;
     self->total = (user_amount_t){0};
+    self->oldest_release = self->newest_release = 0;
     arena_reset (&self->worker_arena);
+}
+
+static void note_release (cluster_state_t *self, uint64_t release)
+{
+    if (!self->oldest_release || release < self->oldest_release)
+        self->oldest_release = release;
+    if (release > self->newest_release)
+        self->newest_release = release;
 }
 
 static int read_workers (cluster_state_t *self, tables_txn_t *txn, nexus_error_t *error)
@@ -209,6 +219,8 @@ static int read_workers (cluster_state_t *self, tables_txn_t *txn, nexus_error_t
         self->workers[i] = (cluster_worker_t){.worker = workers[i],
                                               .is_marked = workers[i].mark.due_clock_ms != 0};
         user_amount_add (&self->total, &workers[i].resources, workers[i].state == WORKER_ACTIVE);
+        if (workers[i].state == WORKER_ACTIVE)
+            note_release (self, workers[i].release);
         note_change (self, i);
         if (devices_prepare (&self->workers[i], arena))
             return fail_memory (error);
@@ -509,7 +521,7 @@ static int note_rejected (cluster_state_t *self, cluster_job_t *job)
         const worker_t *worker = &self->workers[i].worker;
         others += !rejected[i] && cluster_worker_matches (&self->workers[i], &job->job) &&
                   (!job->one_site || self->workers[i].site == job->site) &&
-                  worker_has_features (worker, &job->job.spec) &&
+                  worker_has_features (worker, &job->job.spec) && worker->release >= job->job.release &&
                   job_matches (&job->job.spec, worker->site, &worker->resources);
     }
     job->rejected = others ? rejected : NULL;
@@ -583,6 +595,7 @@ static int read_changes (reading_t *reading)
         if (site_map_read (&self->map, txn, &self->map_arena, error))
             return -1;
     }
+    self->version = ledger_number (txn, LEDGER_CLUSTER_VERSION);
     if (read_users (self, txn, error) ||
         (self->changes.of_workers && read_workers (self, txn, error)) || read_jobs (reading))
         return -1;

@@ -2,7 +2,6 @@
     active jobs */
 #include "actors/scheduler/cluster_state.h"
 
-#include "actors/protocol/messages/release.h"
 #include "actors/protocol/rules/consent.h"
 #include "actors/protocol/rules/constraints.h"
 #include "actors/scheduler/tenancy.h"
@@ -176,6 +175,12 @@ bool cluster_worker_can_host (const cluster_worker_t *worker, const cluster_job_
     return tenancy_admits (worker, job) && cluster_worker_could_host (worker, job);
 }
 
+bool cluster_worker_has_release (const cluster_worker_t *worker, const cluster_job_t *job)
+{
+    return job->release ? worker->worker.release == job->release
+                        : worker->worker.release >= job->job.release;
+}
+
 bool cluster_worker_is_allowed (const cluster_state_t *self, size_t worker,
                                 const cluster_job_t *job)
 {
@@ -183,6 +188,7 @@ bool cluster_worker_is_allowed (const cluster_state_t *self, size_t worker,
            (job->site == CLUSTER_NO_SITE || self->workers[worker].site == job->site) &&
            !(job->unnamed_sites && self->sites[self->workers[worker].site].is_named) &&
            worker_has_features (&self->workers[worker].worker, &job->job.spec) &&
+           cluster_worker_has_release (&self->workers[worker], job) &&
            cluster_worker_matches (&self->workers[worker], &job->job);
 }
 
@@ -196,11 +202,6 @@ bool cluster_job_spans_sites (const cluster_state_t *self, const cluster_job_t *
         first = first ? first : worker;
     }
     return false;
-}
-
-bool cluster_job_can_prefer_copies (const cluster_job_t *job)
-{
-    return job->job.oldest_release >= RELEASE_0_5;
 }
 
 bool cluster_spreads_over_sites (const cluster_job_t *job)

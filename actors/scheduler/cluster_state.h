@@ -86,6 +86,7 @@ struct cluster_job {
     bool one_site;      /* all its ranks must run at one site (gang_limits.h) */
     size_t site;        /* that site, if some run there; else CLUSTER_NO_SITE */
     bool unnamed_sites; /* instead, it takes the sites that are not named as one */
+    uint64_t release;   /* only workers of this release get its ranks (gang_limits.h); 0: any */
     const rank_sites_t **choice; /* gets the last choice of sites for its ranks; or NULL */
     size_t *groups; /* by rank: number of its worker among those of the job; or NULL */
     size_t group_count;
@@ -126,7 +127,9 @@ typedef struct {
     size_t worker_count, site_count;
     resources_t largest_site; /* no site has more of any resource */
     bool limits_users;        /* a worker accepts only some users, or one at a time */
+    uint64_t oldest_release, newest_release; /* of the active workers */
     site_map_t map;
+    uint64_t version;    /* that all masters have reached (cluster_version.h) */
     user_amount_t total; /* of the active workers */
 
     queue_index_t queue;
@@ -209,8 +212,6 @@ size_t cluster_ranks_needed (const cluster_job_t *job, bool lost);
 
 /*  Returns true if the job has ranks at two sites or more. */
 bool cluster_job_spans_sites (const cluster_state_t *self, const cluster_job_t *job);
-/*  Returns true if all its ranks know shard.preferred. Else that field has no effect. */
-bool cluster_job_can_prefer_copies (const cluster_job_t *job);
 
 /*  Returns true if the job asks for ranks at many sites, and can run so. */
 bool cluster_spreads_over_sites (const cluster_job_t *job);
@@ -221,6 +222,8 @@ bool cluster_worker_matches (const cluster_worker_t *worker, const job_t *job);
 /*  Return true if this worker may get aggregators of the job: if no other job ran, and now. */
 bool cluster_worker_could_host (const cluster_worker_t *worker, const cluster_job_t *job);
 bool cluster_worker_can_host (const cluster_worker_t *worker, const cluster_job_t *job);
+/*  Returns true if the worker's release suits the ranks of the job (upgrade.h). */
+bool cluster_worker_has_release (const cluster_worker_t *worker, const cluster_job_t *job);
 /*  Returns true if this worker may get ranks of the job, apart from its free resources. */
 bool cluster_worker_is_allowed (const cluster_state_t *self, size_t worker,
                                 const cluster_job_t *job);

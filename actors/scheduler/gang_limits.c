@@ -1,6 +1,7 @@
 /*  gang_limits - which workers may run the ranks of a job together, and how many ranks fit there */
 #include "actors/scheduler/gang_limits.h"
 
+#include "actors/protocol/rules/upgrade.h"
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/resources.h"
 
@@ -57,6 +58,26 @@ bool gang_limits_fit (const cluster_state_t *cluster, const cluster_job_t *job, 
                          : count_anywhere (cluster, job, now, job->needed) == job->needed;
 }
 
+/*  ---- one release for all ranks --------------------------------------------------------- */
+
+static void choose_release (const cluster_state_t *cluster, cluster_job_t *job)
+{
+    uint64_t best = 0;
+    size_t most = 0;
+    job->release = 0;
+    if (cluster->oldest_release == cluster->newest_release || !upgrade_applies (&job->job.spec))
+        return;
+    for (uint64_t release = cluster->oldest_release; release <= cluster->newest_release; release++) {
+        if (release < upgrade_get_release (&job->job))
+            continue;
+        job->release = release;
+        const size_t ranks = count_anywhere (cluster, job, false, job->task_count);
+        best = ranks >= most ? release : best;
+        most = ranks >= most ? ranks : most;
+    }
+    job->release = best;
+}
+
 /*  ---- one site for all ranks ------------------------------------------------------------ */
 
 /*  Returns true if all ranks start together, and the job does not ask for several sites. */
@@ -88,6 +109,7 @@ void gang_limits_set (const cluster_state_t *cluster, cluster_job_t *job)
 {
     if (job->unnamed_sites)
         return;
+    choose_release (cluster, job);
     if (!job_needs_one_site (&job->job)) {
         job->one_site = cluster->site_count > 1 && starts_as_one (job) &&
                         fits_one_site (cluster, job, false, job->task_count);

@@ -1,4 +1,4 @@
-/*  refusals - says why workers that suit a job do not get it: their owners, trust, or images */
+/*  refusals - says why workers that suit a job do not get it: their owners, trust, images, or releases */
 #include "actors/scheduler/refusals.h"
 
 #include "actors/protocol/rules/consent.h"
@@ -10,6 +10,7 @@ typedef enum {
     REFUSAL_NONE,
     REFUSAL_CONSENT,
     REFUSAL_IMAGE,
+    REFUSAL_RELEASE,
     REFUSAL_PAUSE,
     REFUSAL_TENANT
 } refusal_t;
@@ -34,16 +35,24 @@ static refusal_t find_refusal (const cluster_worker_t *candidate, const cluster_
         return REFUSAL_CONSENT;
     if (!for_hosts && bars_image (worker, spec))
         return REFUSAL_IMAGE;
+    if (!for_hosts && !cluster_worker_has_release (candidate, job))
+        return REFUSAL_RELEASE;
     if (is_paused)
         return REFUSAL_PAUSE;
     return tenancy_admits (candidate, job) ? REFUSAL_NONE : REFUSAL_TENANT;
 }
 
-static const char *describe_refusal (refusal_t refusal, const worker_t *worker, const job_t *job,
-                                     arena_t *arena)
+static const char *describe_refusal (refusal_t refusal, const worker_t *worker,
+                                     const cluster_job_t *job, arena_t *arena)
 {
     if (refusal == REFUSAL_CONSENT)
-        return consent_explain (worker, job, arena);
+        return consent_explain (worker, &job->job, arena);
+    if (refusal == REFUSAL_RELEASE)
+        return arena_printf (arena,
+                             "all ranks need Nexus 0.%u, but worker %s has 0.%u: upgrade the older "
+                             "workers",
+                             (unsigned)(job->release ? job->release : job->job.release),
+                             worker->name, (unsigned)worker->release);
     if (refusal == REFUSAL_IMAGE)
         return arena_printf (arena, "worker %s cannot run images: %s", worker->name,
                              worker->protection.no_images);
@@ -68,6 +77,6 @@ const char *refusals_explain (const cluster_state_t *cluster, const cluster_job_
             more = 0;
         }
     }
-    const char *text = example ? describe_refusal (best, example, &job->job, arena) : NULL;
+    const char *text = example ? describe_refusal (best, example, job, arena) : NULL;
     return text && more ? arena_printf (arena, "%s (likewise %zu more)", text, more) : text;
 }

@@ -3,6 +3,7 @@
 
 #include "actors/protocol/tables/cluster_clock.h"
 #include "actors/protocol/rules/job_check.h"
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/messages/job_waits.h"
 #include "actors/protocol/messages/link_test.h"
 #include "actors/scheduler/growth.h"
@@ -316,6 +317,8 @@ static int keep_clock (scheduler_t *self, context_t *ctx, nexus_error_t *error)
     int64_t clock_ms = cluster_clock_ms (&self->clock, ctx);
     int64_t lag_ms = self->cluster.has_elastic_job ? ELASTIC_LAG_MS : CLUSTER_CLOCK_LAG_MS;
     bool behind = clock_ms - (int64_t)ledger_number (txn, LEDGER_CLOCK) >= lag_ms;
+    /*  Changes of that table are not announced here. */
+    self->stale |= ledger_number (txn, LEDGER_CLUSTER_VERSION) != self->cluster.version;
     tables_abort (&txn);
     if (behind && self->leadership.leading && !self->clock_request)
         self->clock_request =

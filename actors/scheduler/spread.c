@@ -13,7 +13,7 @@ typedef struct {
     const cluster_state_t *cluster;
     const cluster_job_t *job;
     size_t parts;
-    bool is_elastic, can_take_over;
+    bool is_elastic;
     bool spans_sites;              /* with its ranks */
     size_t *hosts;                 /* by shard: its worker */
     size_t *ranks, *detours;       /* by worker */
@@ -50,9 +50,7 @@ static size_t site_of (const spread_t *self, size_t worker)
 
 static size_t find_used (const spread_t *self, size_t part)
 {
-    return self->can_take_over && self->job->shards[part + self->parts].preferred
-               ? part + self->parts
-               : part;
+    return self->job->shards[part + self->parts].preferred ? part + self->parts : part;
 }
 
 static size_t find_standby (const spread_t *self, size_t part)
@@ -201,8 +199,7 @@ static move_t plan_serving (const spread_t *self, size_t part, size_t to)
         is_no_worse (self, from, to) ? judge_serving (self, from, to) : FOR_NOTHING;
     /*  A preferred copy that moved itself would come back as the standby. */
     const bool by_standby =
-        self->can_take_over &&
-        (used != part || (self->spans_sites && site_of (self, from) != site_of (self, to)));
+        used != part || (self->spans_sites && site_of (self, from) != site_of (self, to));
     const bool is_possible =
         motive && (by_standby ? self->hosts[standby] == to || can_fill (self, from, to)
                               : can_fill (self, self->hosts[standby], to));
@@ -291,7 +288,7 @@ static bool is_better_refuge (const spread_t *self, size_t source, size_t a, siz
 static move_t choose_escape (const spread_t *self)
 {
     move_t best = {FOR_NOTHING};
-    for (size_t part = self->parts; self->can_take_over && part-- > 0;) {
+    for (size_t part = self->parts; part-- > 0;) {
         const size_t standby = find_standby (self, part), to = self->hosts[standby];
         if (should_leave (self, self->hosts[find_used (self, part)], to) &&
             !self->cluster->workers[to].is_marked &&
@@ -359,7 +356,7 @@ static bool may_move_fixed_job (const cluster_state_t *cluster, const cluster_jo
             return false;
     return !job->job.model.is_pinned && !loses_precision (spec->aggregation.codec) &&
            !(spec->diloco && loses_precision (spec->diloco_options.codec)) &&
-           cluster_job_can_prefer_copies (job) && has_tested_site (&cluster->map);
+           has_tested_site (&cluster->map);
 }
 
 /*  Returns false if the arena is full. */
@@ -403,7 +400,6 @@ bool spread_choose (cluster_state_t *cluster, const cluster_job_t *job, int64_t 
                      .job = job,
                      .parts = (size_t)job->job.spec.aggregation.shards,
                      .is_elastic = job_is_elastic (&job->job),
-                     .can_take_over = cluster_job_can_prefer_copies (job),
                      .spans_sites = cluster_job_spans_sites (cluster, job)};
     if (job->job.phase != JOB_RUNNING || !self.parts || job->shard_count != 2 * self.parts ||
         (!self.spans_sites && job->host_count < 3) || host_memory_is_due (job) ||

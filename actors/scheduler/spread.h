@@ -10,8 +10,7 @@
 
     1. A part changes from a site that serves more than its share (host_sites.h) to one that serves less, if the
        shares make an exchange HOST_SITES_GAIN times as fast. Any gain will do for a site without ranks that
-       serves already. The standby moves there while the ranks go on as before, and then takes over. Beside
-       an older release, no standby can take over: the copy in use of an elastic job moves itself.
+       serves already. The standby moves there while the ranks go on as before, and then takes over.
     2. In an elastic job, a part also changes to a worker with ranks that serves at least two parts fewer: within
        its site, or towards the shares if these are not slower.
     3. Else a standby moves to the site of the copy in use. In an elastic job, it also moves to a worker with

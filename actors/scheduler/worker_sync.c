@@ -1,10 +1,12 @@
 /*  worker_sync - keeps the workers and the ledger in agreement */
 #include "actors/scheduler/worker_sync.h"
 
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/failures.h"
 #include "actors/protocol/rules/hang.h"
 #include "actors/protocol/rules/job_image.h"
 #include "actors/protocol/rules/task_memory.h"
+#include "actors/protocol/rules/upgrade.h"
 #include "actors/scheduler/assignment.h"
 #include "actors/scheduler/choose_workers.h"
 #include "runtime/rate_limit.h"
@@ -182,7 +184,7 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
                (!record_key_is_zero (&task->suspect) && task_has_run_long (task, clock_ms)) ||
                model_size_has_news (&job->job.model, &state->model) ||
                is_new_step (&job->job, &state->trained, clock_ms) ||
-               (state->release && state->release < job->job.oldest_release) ||
+               upgrade_is_due (&job->job, state->release) ||
                (task->runs.count &&
                 (state->memory_peak > task_memory_peak (task) ||
                  task_state_has_gpu_news (state, &task->runs.items[task->runs.count - 1])));
@@ -278,6 +280,8 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
             state.trained = (trained_t){0};
         else
             state.trained.step_ms += age_ms;
+        if (cluster->version < CLUSTER_VERSION_0_7)
+            state.release = 0; /* a newer rank waits for the last master */
         peer->has_fresh_step |= state.trained.progress && state.trained.step_ms < LAST_STEP_MS;
         const cluster_job_t *job = find_job_of (worker, state.job_id);
         /*  The last report of a lost worker is read again, and must not replace the reason for the loss. */

@@ -494,21 +494,9 @@ double nexus_served_share (const nexus_group_t *group)
     return atomic_load (&group->shared.served_share);
 }
 
-int nexus_require_release (nexus_group_t *group, int release)
-{
-    atomic_store (&group->shared.required_release, release);
-    return !contributor_has_older_rank (&group->shared);
-}
-
 int nexus_oldest_release (const nexus_group_t *group)
 {
     return atomic_load (&group->shared.oldest_release);
-}
-
-int nexus_has_old_worker (const nexus_group_t *group)
-{
-    (void)group;
-    return 0;
 }
 
 uint64_t nexus_measure_link (nexus_group_t *group, uint64_t bytes)

@@ -138,14 +138,9 @@ NEXUS_EXPORT int nexus_quorum (const nexus_group_t *group);
 /*  Returns gang.min of an elastic job, or 0 if the job is not elastic. The world size of an elastic
     job is gang.max. */
 NEXUS_EXPORT int nexus_min_ranks (const nexus_group_t *group);
-/*  Says that the program needs this release on all ranks: 5 for 0.5.0, or 0 for any. Returns 0 if the job
-    may have an older rank, and otherwise 1. Once it may have one, open and new calls to the aggregators fail
-    with NEXUS_UNAVAILABLE. Only a job with aggregators can meet a release above 4. */
-NEXUS_EXPORT int nexus_require_release (nexus_group_t *group, int release);
-/*  Returns the oldest release that a rank of the job may have now, and requires nothing. */
+/*  Returns the oldest release of the cluster's workers when the job began: 5 for 0.5.0. It is 4 for earlier
+    ones, and in a job without aggregators. */
 NEXUS_EXPORT int nexus_oldest_release (const nexus_group_t *group);
-/*  Returns 0. It returned 1 beside a worker of release 0.1.0, which no cluster accepts now. */
-NEXUS_EXPORT int nexus_has_old_worker (const nexus_group_t *group);
 /*  Returns the bytes a second that this worker can send to others, or 0 if tensors have not waited for the
     network. In an elastic job it is the usual rate of the ranks, if that is known. */
 NEXUS_EXPORT uint64_t nexus_link_rate (const nexus_group_t *group);

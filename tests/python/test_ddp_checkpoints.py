@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 import torch
-from conftest import QUICK_START, build_release, until
+from conftest import until
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
@@ -205,37 +205,6 @@ def resume_by_itself():
 @pytest.mark.nightly
 def test_a_script_that_resumes_by_itself_trains_all_its_epochs(cluster):
     assert result(cluster, cluster.submit(resume_by_itself, restart=RESTART)).endswith("[16, 16, 16, 16]")
-
-
-def train_plainly(faults):
-    """Runs with each release."""
-    model, optimizer, loader = make(0.1)
-    net = nexus.torch.DistributedDataParallel(model, optimizer, loader)
-    scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.8)
-    if hasattr(net, "nexus_state"):
-        checkpoint_when(lambda: True)
-    for epoch in range(4):
-        for number, (x, y) in enumerate(loader):
-            strike("kill" if faults.get((RANK, ATTEMPT)) == (epoch, number) else "")
-            optimizer.zero_grad()
-            (net(x) - y).square().mean().backward()
-            optimizer.step()
-        scheduler.step()
-    show(model, *scheduler.get_last_lr())
-
-
-@pytest.mark.nightly
-def test_ranks_of_two_releases_give_each_other_their_state(cluster):
-    old, faults = build_release("18138b5e"), {(0, 0): (1, 5), (1, 0): (2, 0)}
-    choose = f'[ "$NEXUS_RANK" != 0 ] || export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}"; exec "$@"'
-    program = f"{QUICK_START}; import {__name__}, nexus; print(nexus.__file__); {__name__}.train_plainly({faults})"
-    job = cluster.submit(
-        train_plainly, command=["sh", "-c", choose, "sh", sys.executable, "-c", program], restart=RESTART
-    )
-    calm = ["sh", "-c", choose.partition("||")[2], "sh", sys.executable, "-c", program.replace(str(faults), "{}")]
-    assert result(cluster, job) == result(cluster, cluster.submit(train_plainly, command=calm))
-    assert old in cluster.logs(job, 0) and old not in cluster.logs(job, 1)
-    assert "continues at step 21\n" in cluster.logs(job, 0) and "continues at step 32\n" in cluster.logs(job, 1)
 
 
 def test_the_rng_history_has_the_generators_of_a_checkpoint(tmp_path):

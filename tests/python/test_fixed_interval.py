@@ -3,10 +3,10 @@
 import pytest
 
 from nexus.torch.core.exchange import Measurements, Overrides
-from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.fixed.sync_header import RankStatus, SyncHeader, SyncHeaders
 from nexus.torch.fixed.interval import SyncInterval
 from nexus.torch.fixed.transfer import Timing
+from nexus.torch.legacy import RELEASE_0_5
 
 
 @pytest.mark.parametrize("timing, every", [(Timing(), 1), (Timing(9, is_eager=True), 10)])

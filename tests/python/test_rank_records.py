@@ -1,15 +1,12 @@
-"""The records between ranks: the first one, the notes of DiLoCo, and the header of DDP. Also their earlier forms."""
+"""The records between ranks: the notes of DiLoCo, and the header of DDP. Also their earlier forms."""
 
 import random
 import struct
-from types import SimpleNamespace
 
 import pytest
 import torch
 
-from nexus.errors import Deadline
-from nexus.torch.core.rank import hello, table
-from nexus.torch.core.rank.hello import Hello
+from nexus.torch.core.rank import table
 from nexus.torch.core.state import pack
 from nexus.torch.ddp.header import Header, HeaderCodec
 from nexus.torch.fixed.exchange import Digest
@@ -58,20 +55,6 @@ def test_rows_survive_the_mean_of_many_ranks():
     before = torch.rand(600) * 255 / 199
     change = sum(before - table.encode(row, rank, 200) for rank, row in rows.items()) / len(rows)
     assert table.decode(before - change, 200) == bytes(3) + b"".join(rows.values())
-
-
-def test_ranks_use_what_all_know():
-    assert hello.find_common([hello.OWN_HELLO, Hello(5, frozenset({"new"}))]) == Hello(5, frozenset())
-
-
-@pytest.mark.parametrize("oldest_release", [4, 5])
-def test_a_timeout_names_ranks_without_a_hello_only_if_the_job_can_have_them(oldest_release):
-    def base(*_, **__):
-        raise Deadline("rank 0 is missing")
-
-    with pytest.raises(Deadline, match="rank 0 is missing") as raised:
-        hello.negotiate(SimpleNamespace(rank=1, world_size=2, attempt=1, base=base, oldest_release=oldest_release))
-    assert ("upgrade all workers" in str(raised.value)) == (oldest_release == 4)
 
 
 def test_notes_have_room_for_later_fields():

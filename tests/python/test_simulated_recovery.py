@@ -247,34 +247,6 @@ def test_a_rank_moves_while_the_first_batches_of_a_stream_are_watched():
     assert "rank 2 has got the state" in log, log
 
 
-@simulated
-def test_with_release_0_5_that_move_costs_one_timeout():
-    def forget_feature(nexus):
-        hello = nexus.torch.core.rank.hello
-        hello.OWN_HELLO = hello.Hello(5, hello.OWN_HELLO.features - {hello.FIRST_BATCH})
-
-    log = train(make(Fault("lose_files", 2, 13), ranks=3, loop="stream"), forget_feature, short_timeout).log
-    assert "rank 0 trains on, and has not compared its batches" in log, log
-
-
-@simulated
-def test_ranks_use_what_all_know():
-    later = b'{"features": ["known blocks", "new"], "more": 1, "release": 99}'.ljust(256, b"\0")
-
-    def upgrade_rank_1(nexus):
-        def negotiate(real, group):
-            common = real(group)
-            kernel.process.log(f"all know {sorted(common.features)} of {common.release}")
-            return common
-
-        wrap(nexus.torch.core.rank.hello.Hello, "encode", lambda real, own: later if kernel.process.rank else real(own))
-        wrap(nexus.torch.fixed.streaming, "negotiate", negotiate)
-
-    outcome = train(make(Fault("kill", 0, 8)), upgrade_rank_1)
-    releases = outcome.find(r"all know \['known blocks'\] of (\d+)")
-    assert len(releases) == 3 and max(releases) < 99, outcome.log
-
-
 # ---- the end ----
 
 

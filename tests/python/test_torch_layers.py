@@ -83,7 +83,6 @@ KEYS_OF_TORCH = {
     "step",
 }
 FORMATS = (
-    "core/rank/hello.py",
     "core/state/snapshots.py",
     "core/state/model_index.py",
     "core/state/joint_state.py",

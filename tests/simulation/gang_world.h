@@ -34,6 +34,7 @@ typedef struct {
     bool is_shard, is_ordered, is_held, is_stopping, not_started, hangs;
     task_phase_t phase; /* a shard is ready when it is running */
     int64_t due_ms;     /* of its start, then of its end */
+    uint64_t release;   /* of a rank's library, from its start */
 } process_t;
 
 typedef struct {
@@ -70,6 +71,7 @@ typedef struct {
     job_spec_t spec;
     model_size_t model; /* that its ranks announce */
     uint64_t peak;      /* of their memory */
+    uint64_t release;   /* of its own library; 0: its ranks have that of their worker */
     double work_s;
     int64_t worked_ms;           /* when work was left last */
     job_state_t state;           /* as the ledger has it now */
@@ -350,6 +352,8 @@ static inline void world_advance (world_t *self, const machine_t *machine, proce
             return;
         process->not_started = machine->cannot_start && !process->is_shard;
         process->phase = process->not_started ? TASK_FAILED : TASK_RUNNING;
+        const uint64_t own = self->jobs[process->job].release;
+        process->release = own ? own : machine->release;
     } else if (process->is_shard)
         return;
     else if (machine->breaks_ranks)
@@ -391,6 +395,7 @@ static inline void world_report (world_t *self, const machine_t *machine)
                 .reason = process->phase == TASK_FAILED ? "exited with code 1" : "",
                 .exit_code = process->phase == TASK_FAILED ? machine->exit_code : 0,
                 .not_started = process->not_started,
+                .release = process->release,
                 .memory_peak = process->phase == TASK_RUNNING ? self->jobs[process->job].peak : 0,
                 .model = process->phase == TASK_RUNNING && machine->features & WORKER_FEATURE_SIZING
                              ? self->jobs[process->job].model

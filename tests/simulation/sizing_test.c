@@ -4,7 +4,6 @@
     and under random faults. SEED=n runs only that seed, and SEEDS=n runs that many. */
 #include "actors/aggregator/level.h"
 #include "actors/protocol/messages/link_test.h"
-#include "actors/protocol/rules/release_gap.h"
 #include "actors/protocol/rules/sizing.h"
 #include "actors/scheduler/spread.h"
 #include "find_planted.h"
@@ -18,7 +17,6 @@ static world_t world;
 static uint64_t seed;
 static unsigned moves, restarts;
 static unsigned transfers; /* the moves for which state travels */
-static uint64_t release;   /* of new workers, and so the oldest_release of their jobs */
 
 #define EXPECT(condition, of, text)                                                        \
     do {                                                                                   \
@@ -113,7 +111,6 @@ static void begin (void)
     world_init (&world);
     world.check = check_command;
     moves = restarts = transfers = 0;
-    release = RELEASE_UNSAID;
 }
 
 static machine_t *add_worker (double cpu, uint64_t memory_per_mille, const char *site)
@@ -121,7 +118,6 @@ static machine_t *add_worker (double cpu, uint64_t memory_per_mille, const char 
     return world_add_machine (&world, (machine_t){.cpu = cpu,
                                                   .memory = per_mille (memory_per_mille),
                                                   .site = site,
-                                                  .release = release,
                                                   .features = FEATURES});
 }
 
@@ -389,7 +385,6 @@ static void aggregators_follow_a_fast_worker (void **state)
     (void)state;
     for (uint64_t max = 0; max <= 4; max += 4) {
         begin ();
-        release = RELEASE;
         add_homes (0, 4);
         const world_job_t *job = submit (describe (max ? 2 : 4, max, 8, false), FOR_EVER_S);
         run (10);
@@ -414,7 +409,6 @@ static void standbys_do_not_cross_slow_uplinks_for_a_balance (void **state)
     (void)state;
     static const char *const sites[] = {"a", "b", "c", "d"};
     begin ();
-    release = RELEASE;
     for (size_t i = 0; i < 4; i++) {
         add_worker (1, 1200, sites[i])->copy_ms = 5000;
         set_link (sites[i], 20, i ? 100 : 30);
@@ -439,7 +433,6 @@ static void copies_leave_a_link_that_has_become_slow (void **state)
 {
     (void)state;
     begin ();
-    release = RELEASE;
     for (size_t i = 0; i < 4; i++) {
         add_homes (i, i + 1);
         set_link (world.workers[i].site, 10, 50);
@@ -469,7 +462,6 @@ static void a_job_grows_from_a_slow_home_and_onto_one (void **state)
 {
     (void)state;
     begin ();
-    release = RELEASE;
     add_slow_homes (0, 1);
     world_job_t *job = world_submit (&world, describe (1, 5, 8, false), FOR_EVER_S);
     job->model = small_model;
@@ -492,7 +484,6 @@ static void a_standby_at_the_fast_worker_only_takes_over (void **state)
 {
     (void)state;
     begin ();
-    release = RELEASE;
     add_homes (0, 1);
     const machine_t *hub = add_hub (1200);
     const world_job_t *job = submit (describe (1, 3, 8, false), FOR_EVER_S);
@@ -509,21 +500,18 @@ static void a_fast_worker_gets_only_what_it_may (void **state)
 {
     (void)state;
     static const struct {
-        uint64_t max, release, memory, up_mbit;
+        uint64_t max, memory, up_mbit;
         data_codec_t codec;
         size_t served;
         bool is_pinned;
-    } cases[] = {{0, RELEASE, 1200, 4000, CODEC_NONE, 8},
-                 {0, RELEASE, 1200, 4000, CODEC_AUTO, 0, .is_pinned = true},
-                 {0, RELEASE, 1200, 4000, CODEC_INT8, 0}, /* its bits would change */
-                 {4, RELEASE, 1200, 4000, CODEC_INT8, 8},
-                 {0, RELEASE_UNSAID, 1200, 4000, CODEC_AUTO, 0},
-                 {4, RELEASE_UNSAID, 1200, 4000, CODEC_AUTO, 8},
-                 {0, RELEASE, 600, 4000, CODEC_AUTO, 4},
-                 {0, RELEASE, 1200, 250, CODEC_AUTO, 0}};
+    } cases[] = {{0, 1200, 4000, CODEC_NONE, 8},
+                 {0, 1200, 4000, CODEC_AUTO, 0, .is_pinned = true},
+                 {0, 1200, 4000, CODEC_INT8, 0}, /* its bits would change */
+                 {4, 1200, 4000, CODEC_INT8, 8},
+                 {0, 600, 4000, CODEC_AUTO, 4},
+                 {0, 1200, 250, CODEC_AUTO, 0}};
     for (size_t i = 0; i < sizeof (cases) / sizeof (cases[0]); i++) {
         begin ();
-        release = cases[i].release;
         add_homes (0, 4);
         job_spec_t spec = describe (4, cases[i].max, 8, false);
         spec.aggregation.codec = (int)cases[i].codec;
@@ -619,7 +607,6 @@ static void moves_cease_when_unequal_links_stay_as_they_are (void **state)
     for (seed = 1; seed <= count; seed++) {
         begin ();
         random_seed (&dice, seed);
-        release = RELEASE;
         for (uint64_t left = draw (2, 8); left > 0; left--)
             draw_link (add_worker (draw (0, 5) || left < 3 ? 1 : 0.5, 1200, sites[draw (0, 5)]));
         world_job_t *job = world_submit (&world, describe (2, 8, 8, false), FOR_EVER_S);
@@ -648,7 +635,6 @@ static void jobs_end_and_moves_cease (void **state)
     for (seed = first; seed < first + count; seed++) {
         begin ();
         random_seed (&dice, seed);
-        release = seed % 2 ? RELEASE : RELEASE_UNSAID;
         add_any_worker ();
         add_any_worker ();
         world_job_t *lasting = submit (describe (1, 6, draw (1, 6), true), FOR_EVER_S);

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # A cluster of the last release is upgraded node by node, as docs/operate/upgrades.md says. Its workers restart into the new
-# program, and keep their ranks. Then one rank of each training restarts with the new library, and trains beside an old one.
+# program, and keep their ranks. Then one rank of each training restarts with the new library, and the other rank follows it.
 # shellcheck source=tests/topologies/upgrade.sh
 . "$(dirname "$0")/upgrade.sh"
 
@@ -94,23 +94,26 @@ done
 
 if python_loads_library; then
     kill -KILL "$(last_word "$fixed" 0 process 2)" "$(last_word "$elastic" 1 process 2)"
-    expect_release "$fixed" 0 "$build"
-    expect_release "$elastic" 1 "$build"
-    until_true 120 "the new rank of $fixed trains" has_counted "$fixed" 0 $(($(counted "$fixed" 1) + 16))
-    until_true 120 "the new rank of $elastic trains" has_counted "$elastic" 1 $(($(counted "$elastic" 0) + 16))
+    for training in "${trainings[@]}"; do
+        until_true 120 "both ranks of $training restart" expect 0 '^1 1$' attempts "$training"
+        for rank in 0 1; do expect_release "$training" $rank "$build"; done
+        expect 0 'has started with Nexus 0\.[0-9]+, so the other ranks save' "$nexus" events --name "$training" --tail 1000
+    done
     touch learned
     expect_one_model "$fixed" "$(last_word "$calm" 0 hash 2)"
     expect_one_model "$elastic"
-    expect 0 '^1 0$' attempts "$fixed"
-    expect 0 '^0 1$' attempts "$elastic"
-    expect 0 'continues at step [1-9]' "$nexus" job logs "$fixed" --rank 0
-    expect_release "$fixed" 1 "$old"
-    expect_release "$elastic" 0 "$old"
+    for training in "${trainings[@]}"; do
+        expect 0 '^1 1$' attempts "$training"
+        expect 0 '^1$' grep -cE '"failures": ?1' < <("$nexus" job show "$training" --json | tr , '\n')
+    done
+    for rank in 0 1; do expect 0 'continues at step [1-9]' "$nexus" job logs "$fixed" --rank $rank; done
 fi
 
-# The rank that moves loads the new library, and continues from a checkpoint that the old one has written.
+# The rank that moves loads the new library, and continues from a checkpoint that the old one has written. The
+# other rank restarts, too.
 "$nexus" worker drain w1 >/dev/null
 until_true 120 "w1 is empty" expect 0 '0 ranks, 0 aggregators' "$nexus" worker show w1
+until_true 120 "both ranks of $job restart" expect 0 '^1 1$' attempts "$job"
 finish_training
 expect 0 "checkpoint [1-9][0-9]* version [1-9][0-9]* hash" xargs < <(for rank in 0 1; do "$nexus" job logs "$job" --rank $rank; done)
 stop_writer

@@ -7,6 +7,7 @@
 #include "actors/protocol/messages/profile.h"
 #include "actors/aggregator/contributor/exchange.h"
 #include "actors/protocol/messages/profile.h"
+#include "actors/protocol/messages/release.h"
 #include "runtime/simulator/harness.h"
 #include "transport/link.h"
 
@@ -300,6 +301,25 @@ static void test_join (void **state)
     give_view (&f);
     assert_int_equal (harness_count (f.h, &link_dial_record), SHARDS);
     f.view.complete = true;
+    give_view (&f);
+    assert_non_null (harness_expect_reply (f.h, request, done));
+    tear_down (&f);
+}
+
+static void test_a_newer_rank_joins_when_its_job_has_its_release (void **state)
+{
+    (void)state;
+    fixture_t f;
+    set_up (&f);
+    uint64_t request = harness_ask_without_deadline (f.h, NULL, &contributor_join_record,
+                                                     &(contributor_join_t){.timeout_ms = 0});
+    f.view.oldest_release = RELEASE_OLDEST; /* an older master or worker says only this */
+    give_view (&f);
+    harness_advance (f.h, 700000);
+    f.view.release = RELEASE_OLDEST;
+    give_view (&f);
+    assert_int_equal (harness_count (f.h, &done_record) + harness_count (f.h, &failure_record), 0);
+    f.view.release = RELEASE;
     give_view (&f);
     assert_non_null (harness_expect_reply (f.h, request, done));
     tear_down (&f);
@@ -1075,6 +1095,7 @@ int main (int argc, char **argv)
         return 1;
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_join),
+        cmocka_unit_test (test_a_newer_rank_joins_when_its_job_has_its_release),
         cmocka_unit_test (test_join_in_vain),
         cmocka_unit_test (test_misuse),
         cmocka_unit_test (test_all_reduce),

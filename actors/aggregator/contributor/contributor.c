@@ -9,6 +9,7 @@
 #include "actors/aggregator/level.h"
 #include "actors/protocol/messages/coordination.h"
 #include "actors/protocol/messages/release.h"
+#include "actors/protocol/rules/upgrade.h"
 #include "actors/protocol/rules/reach.h"
 #include "transport/link.h"
 
@@ -161,6 +162,17 @@ static void check_membership (contributor_t *self, context_t *ctx)
         open_calls_fail_all (exchange, ctx, NEXUS_CANCELLED, exchange->dismissal);
 }
 
+#define AWAITS_UPGRADE                                                                             \
+    REASON_UPGRADE ": this rank has a newer Nexus than its job. The job restarts with it as soon " \
+                   "as all masters have that release"
+
+/*  Step 2 of upgrade.h. */
+static bool awaits_upgrade (const group_view_t *view)
+{
+    const uint64_t release = view->release ? view->release : view->oldest_release;
+    return view->aggregation.shards && view->members.count > 1 && release && release < RELEASE;
+}
+
 static void check_join (contributor_t *self, context_t *ctx)
 {
     if (!self->join)
@@ -173,6 +185,7 @@ static void check_join (contributor_t *self, context_t *ctx)
         message_release (&self->join);
     } else if (self->exchange.has_view && self->exchange.view.complete && is_in_view (self) &&
                !(announces && self->exchange.view.awaits_model) &&
+               !awaits_upgrade (&self->exchange.view) &&
                record_key_equal (&self->exchange.view.members.items[self->exchange.args->rank].key,
                                  context_node (ctx))) {
         context_reply (ctx, self->join, &done_record, &(done_t){0});
@@ -237,9 +250,9 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     arena_t arena;
     group_view_t copy;
     /*  The worker changes the cause within a version. */
-    bool has_new_cause =
-        strcmp (self->exchange.deadlines.cause, view->waits_for ? view->waits_for : "") != 0;
-    deadlines_set_cause (&self->exchange.deadlines, context_now (ctx), view->waits_for);
+    const char *cause = awaits_upgrade (view) ? AWAITS_UPGRADE : view->waits_for;
+    bool has_new_cause = strcmp (self->exchange.deadlines.cause, cause ? cause : "") != 0;
+    deadlines_set_cause (&self->exchange.deadlines, context_now (ctx), cause);
     if (!is_usable (self, view)) {
         if (has_new_cause)
             pass_view_on (self, ctx);
@@ -273,8 +286,6 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
         use_view (self, ctx);
     pass_view_on (self, ctx);
     check_membership (self, ctx);
-    if (contributor_has_older_rank (self->exchange.args->shared))
-        open_calls_fail_all (&self->exchange, ctx, NEXUS_UNAVAILABLE, CONTRIBUTOR_OLDER_RANK);
     open_calls_pump (&self->exchange, ctx);
     check_join (self, ctx);
 }

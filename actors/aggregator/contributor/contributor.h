@@ -61,7 +61,6 @@ typedef struct {
     _Atomic int codec;     /* aggregation.codec of the job */
     _Atomic int min_ranks; /* of an elastic job; 0: it is not elastic */
     _Atomic int oldest_release; /* as of the job */
-    _Atomic int required_release; /* written by the program: calls fail if that one is lower */
     _Atomic bool has_aggregators;
     /*  Written by the program, when it waits for calls. */
     _Atomic uint64_t waits;  /* how often it has */
@@ -70,15 +69,6 @@ typedef struct {
     _Atomic int64_t waited_ns; /* until waiters was 0 last */
     step_counters_t steps;     /* written by the program */
 } contributor_shared_t;
-
-/*  Returns whether the job has a rank of an older release than the program requires. */
-static inline bool contributor_has_older_rank (const contributor_shared_t *shared)
-{
-    return atomic_load (&shared->oldest_release) < atomic_load (&shared->required_release);
-}
-#define CONTRIBUTOR_OLDER_RANK                                                                     \
-    "a rank of an older release has joined the job. This rank must start again, and then uses "    \
-    "only what that release knows"
 
 typedef struct {
     const char *job_id;

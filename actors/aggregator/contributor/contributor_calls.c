@@ -75,8 +75,6 @@ static int check_call (const exchange_t *self, const contributor_call_t *call,
         return nexus_error_set (error, NEXUS_CANCELLED, "%s", self->dismissal);
     if (!self->has_view)
         return nexus_error_set (error, NEXUS_UNAVAILABLE, "this rank has not joined yet");
-    if (contributor_has_older_rank (self->args->shared))
-        return nexus_error_set (error, NEXUS_UNAVAILABLE, CONTRIBUTOR_OLDER_RANK);
     if (!self->view.aggregation.shards)
         return nexus_error_set (error, NEXUS_INVALID, CONTRIBUTOR_NEEDS_AGGREGATORS,
                                 self->args->job_id);

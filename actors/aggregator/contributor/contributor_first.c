@@ -1,7 +1,6 @@
 /*  contributor_first - a base that has the first parameters already, in part or as a whole */
 #include "actors/aggregator/contributor/contributor_first.h"
 
-#include "actors/protocol/messages/release.h"
 #include "storage/chunk_name.h"
 
 #include <string.h>
@@ -24,7 +23,7 @@ static bool is_lowest_rank_here (const exchange_t *self)
 void first_set_view (exchange_t *self, context_t *ctx)
 {
     const group_view_t *view = &self->view;
-    const bool gives = view->oldest_release >= RELEASE_0_5 && is_lowest_rank_here (self);
+    const bool gives = is_lowest_rank_here (self);
     for (size_t part = 0; part < view->aggregation.shards; part++) {
         const size_t used = level_copy_in_use (view, part), other = level_other_copy (view, used);
         const group_shard_t *copy = &view->shards.items[other];

@@ -2,7 +2,6 @@
 #include "actors/aggregator/shard/first_model.h"
 
 #include "actors/aggregator/shard/first_saved.h"
-#include "actors/protocol/messages/release.h"
 
 #include <math.h>
 #include <string.h>
@@ -116,7 +115,7 @@ void first_model_poll (part_t *self, context_t *ctx)
 bool first_model_is_beside_copy (const part_t *self)
 {
     const group_shard_t *copy = part_other_copy (self);
-    if (!copy || !copy->ready || self->view.oldest_release < RELEASE_0_5)
+    if (!copy || !copy->ready)
         return false;
     for (size_t i = 0; i < self->view.members.count; i++) {
         const group_member_t *rank = &self->view.members.items[i];

@@ -6,7 +6,6 @@
 #include "actors/aggregator/shard/first_model.h"
 #include "actors/aggregator/shard/lates.h"
 #include "actors/aggregator/shard/momentum.h"
-#include "actors/protocol/messages/release.h"
 #include "runtime/planted.h"
 
 #include <stdio.h>
@@ -503,21 +502,21 @@ static const char *find_payload (arrival_t *in)
     return in->push->place && !in->payload ? "there is no such shared memory" : NULL;
 }
 
-/*  Returns false if it has refused a member that is two releases behind another one. The older rank
-    is the one that fails, because its restart usually gives it the library of its upgraded worker.
-    Releases before 0.5.0 were free to mix, and their relays name their own release. */
+/*  Returns false if it has refused a member with an older library than another one. The masters prevent that
+    (upgrade.h), unless ranks bring their own libraries. */
 static bool check_release (const arrival_t *in)
 {
     const chunk_push_t *push = in->push;
     member_release_t *newest = &in->part->newest;
-    if (push->release >= RELEASE_0_5 && push->release > newest->release)
+    if (push->release > newest->release)
         *newest = (member_release_t){push->member, push->incarnation, push->release};
-    in->part->up.release = newest->release ? newest->release : push->release;
-    if (!push->release || push->release + 1 >= newest->release)
+    in->part->up.release = newest->release;
+    if (!push->release || push->release == newest->release)
         return true;
     answer_refuse (in->part, in->ctx, &in->question, "release", NEXUS_UNAVAILABLE,
                    "rank %llu has Nexus 0.%llu, which is too old for rank %llu with Nexus 0.%llu. "
-                   "The ranks of a job may differ by one release: " RELEASE_ADVICE,
+                   "All ranks of a job need the same release: let them use the package of their "
+                   "workers, or bring the same one",
                    (unsigned long long)push->member, (unsigned long long)push->release,
                    (unsigned long long)newest->member, (unsigned long long)newest->release);
     return false;

@@ -479,7 +479,8 @@ RECORD_DECLARE (group_host, GROUP_HOST)
     F (UINT, min_ranks, _, .since = 2, .max = 4096, .doc = "Of an elastic job: gang.min. Then members has gang.max entries, and complete needs only the shards. 0: the job is not elastic.") \
     F (BOOL, awaits_model, _, .since = 3, .doc = "A rank that has announced its model waits while this is true.") \
     F (STRING, awaited, _, .since = 3, .max = 200, .doc = "REASON: MESSAGE while the job waits for a rank that is in no call; else empty. Workers then look for hangs.") \
-    F (UINT, oldest_release, _, .since = 5, .def = "4", .doc = "As of the job.")
+    F (UINT, oldest_release, _, .since = 5, .def = "4", .doc = "As of the job.") \
+    F (UINT, release, _, .since = 7, .doc = "A rank with a newer library waits until this is its release; 0: as oldest_release.")
 RECORD_DECLARE (group_view, GROUP_VIEW)
 
 /*  Where a rank is among the ranks of its job. Groups, address and port are only set with launch:
@@ -714,7 +715,7 @@ RECORD_DECLARE (task_file, TASK_FILE)
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
     F (UINT, rank, _, .doc = "Rank.") \
     F (UINT, attempt, _, .doc = "Incarnation.") \
-    F (BOOL, follows_keys, _, .since = 2, .doc = "It dials workers by the credentials in the view. If false, the view names them by these.") \
+    F (BOOL, follows_keys, _, .since = 2, .doc = "Always true: it dials workers by the credentials in the view.") \
     F (RECORD, model, model_size, .since = 3, .doc = "The largest model that its program has announced.") \
     F (UINT, release, _, .since = 5, .def = "4", .doc = "The release of its library: 5 for 0.5.0. 4 also stands for earlier ones.")
 RECORD_DECLARE (task_join, TASK_JOIN)

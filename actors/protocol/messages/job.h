@@ -306,8 +306,9 @@ RECORD_DECLARE (job_resizing, JOB_RESIZING)
     F (UINT, model_wanted, _, .since = 4, .doc = "Number of the request for a fresh model that waits; 0: none does.") \
     F (RECORD, origin, job_origin, .since = 4, .doc = "With resume, or after a change of its size: what it begins with.") \
     F (RECORD, resizing, job_resizing, .since = 4, .doc = "With launch: torchrun and gang.elastic: its size.") \
-    F (UINT, oldest_release, _, .since = 5, .def = "4", .doc = "With several ranks and aggregators: the oldest release of the workers at its start, and of its ranks since then. 5 is 0.5.0; 4 also stands for earlier ones.") \
-    F (RECORD, trained, trained, .since = 5, .doc = "As its ranks have reported last. While they run, it lags by some seconds.")
+    F (UINT, oldest_release, _, .since = 5, .def = "4", .doc = "With several ranks and aggregators: the oldest release of the cluster's workers at its start. 5 is 0.5.0; 4 also stands for earlier ones.") \
+    F (RECORD, trained, trained, .since = 5, .doc = "As its ranks have reported last. While they run, it lags by some seconds.") \
+    F (UINT, release, _, .since = 7, .doc = "With several ranks and aggregators: the release that its ranks run, and that their workers need. 7 is 0.7.0; 0: as oldest_release.")
 RECORD_DECLARE (job, JOB)
 /*  Returns true if the job waits for the network. */
 bool job_is_stalled (const job_t *job);
@@ -408,7 +409,7 @@ RECORD_DECLARE (hang, HANG)
     F (BOOL, preparing, _, .since = 2, .doc = "Its worker gets its files or sets up its environment; reason says which.") \
     F (BOOL, prepared, _, .since = 2, .doc = "It starts as soon as the other ranks are prepared, too.") \
     F (BOOL, vacant, _, .since = 2, .doc = "It is a rank of an elastic job that has no place now. Its phase is waiting; failed if it has no restart left; stopped when the job ends.") \
-    F (STRING, yields_to, _, .since = 2, .max = 63, .doc = "With leaving: the job of a higher priority that gets its resources, or its own job if rank 0 gets them. Empty: its worker is drained.") \
+    F (STRING, yields_to, _, .since = 2, .max = 63, .doc = "With leaving: the job of a higher priority that gets its resources, or its own job if rank 0 gets them; the words aggregators or upgrade if all ranks start again. Empty: its worker is drained.") \
     F (INT, changed_clock_ms, _, .since = 2, .unit = "ms of the cluster clock", .doc = "In an elastic job: when it last joined, was lost, returned or ended; 0: never.") \
     F (UINT, local_rank, _, .since = 2, .max = 4095, .doc = "In an elastic job: the lowest number that no other rank on its worker had when it was placed.") \
     F (UINT, strikes, _, .since = 3, .doc = "Failures in a row that its present worker may have caused.") \

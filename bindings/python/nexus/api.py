@@ -938,10 +938,13 @@ class JobInfo(Record):
     resizing: JobResizing = field(default_factory=JobResizing)
     """With launch: torchrun and gang.elastic: its size."""
     oldest_release: int = 0
-    """With several ranks and aggregators: the oldest release of the workers at its start, and of
-    its ranks since then. 5 is 0.5.0; 4 also stands for earlier ones."""
+    """With several ranks and aggregators: the oldest release of the cluster's workers at its
+    start. 5 is 0.5.0; 4 also stands for earlier ones."""
     trained: Trained = field(default_factory=Trained)
     """As its ranks have reported last. While they run, it lags by some seconds."""
+    release: int = 0
+    """With several ranks and aggregators: the release that its ranks run, and that their workers
+    need. 7 is 0.7.0; 0: as oldest_release."""
 
     _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json, model=ModelSize.from_json,
                        origin=JobOrigin.from_json, resizing=JobResizing.from_json,
@@ -1199,7 +1202,8 @@ class Task(Record):
     has no restart left; stopped when the job ends."""
     yields_to: str = ""
     """With leaving: the job of a higher priority that gets its resources, or its own job if rank
-    0 gets them. Empty: its worker is drained."""
+    0 gets them; the words aggregators or upgrade if all ranks start again. Empty: its worker is
+    drained."""
     changed_clock_ms: int = 0
     """In an elastic job: when it last joined, was lost, returned or ended; 0: never. (ms of the
     cluster clock)"""

@@ -396,14 +396,9 @@ class Group:
         and aggregators are far, it first sends them at most ``size`` bytes, which takes about 2 s."""
         return int(_library.library.nexus_measure_link(self._live(), size))
 
-    def require_release(self, release: int) -> bool:
-        """Says that the program needs this release on all ranks: 5 for 0.5.0, or 0 for any. Returns False if the job
-        may have an older rank. Once it may have one, open and new calls raise :class:`Unavailable`."""
-        return bool(_library.library.nexus_require_release(self._live(), release))
-
     @property
     def oldest_release(self) -> int:
-        """The oldest release that a rank of the job may have now: 5 for 0.5.0."""
+        """The oldest release of the cluster's workers when the job began: 5 for 0.5.0."""
         return int(_library.library.nexus_oldest_release(self._live()))
 
     def release_base(self, name: str) -> None:
@@ -509,11 +504,6 @@ class Group:
     def served_share(self) -> float:
         """The share of the parameters whose aggregators serve on the worker of this rank, from 0 to 1."""
         return float(_library.library.nexus_served_share(self._live()))
-
-    @property
-    def has_old_worker(self) -> bool:
-        """Always False: no cluster has a worker whose release has no merges."""
-        return bool(_library.library.nexus_has_old_worker(self._live()))
 
     @property
     def stopping(self) -> bool:

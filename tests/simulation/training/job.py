@@ -12,7 +12,8 @@ from training.copies import FOLDER, Copier, order_of
 from training.kernel import kernel, to_ns
 from training.scenario import Machine
 
-RELEASE = 6
+#: The release of the job. No rank is newer, so none waits for an upgrade.
+RELEASE = 99
 RESTARTS = 8
 GRACE_S = 10
 #: After the success of rank 0, the other ranks of an elastic job have so long.

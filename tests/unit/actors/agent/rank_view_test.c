@@ -20,9 +20,11 @@ static group_shard_t shards[] = {{.node = {{1}}, .endpoint = "tcp://a:1"},
 static const group_view_t view = {
     .members = {members, 4}, .shards = {shards, 2}, .hosts = {hosts, 3}};
 
-static void expect_names (bool follows_keys, const uint8_t names[3], uint8_t credential)
+static void test_only_the_own_worker_gets_another_name (void **state)
 {
-    group_view_t made = rank_view_make (&view, &own, follows_keys);
+    (void)state;
+    const uint8_t names[] = {11, 2, 3};
+    group_view_t made = rank_view_make (&view, &own);
     for (size_t i = 0; i < 3; i++) {
         assert_int_equal (made.hosts.items[i].node.bytes[0], names[i]);
         assert_int_equal (made.members.items[i].node.bytes[0], names[i]);
@@ -34,27 +36,14 @@ static void expect_names (bool follows_keys, const uint8_t names[3], uint8_t cre
     assert_string_equal (made.shards.items[0].endpoint, own.endpoint);
     assert_string_equal (made.shards.items[1].endpoint, "tcp://b:1");
     assert_true (record_key_is_zero (&made.hosts.items[0].credential));
-    assert_int_equal (made.hosts.items[1].credential.bytes[0], credential);
+    assert_int_equal (made.hosts.items[1].credential.bytes[0], 21);
     rank_view_free (&made);
     assert_int_equal (hosts[0].node.bytes[0], 1);
-}
-
-static void test_only_the_own_worker_gets_another_name (void **state)
-{
-    (void)state;
-    expect_names (true, (const uint8_t[]){11, 2, 3}, 21);
-}
-
-static void test_a_rank_of_an_earlier_release_gets_credentials (void **state)
-{
-    (void)state;
-    expect_names (false, (const uint8_t[]){11, 21, 3}, 0);
 }
 
 int main (void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test (test_only_the_own_worker_gets_another_name),
-        cmocka_unit_test (test_a_rank_of_an_earlier_release_gets_credentials)};
+        cmocka_unit_test (test_only_the_own_worker_gets_another_name)};
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

@@ -9,7 +9,7 @@ from typing import NamedTuple
 class Header(NamedTuple):
     """The numbers that one rank sends beside its gradients, or their sums over all ranks.
 
-    Add a new field at the end. Ranks of older releases send 0 there.
+    Add a new field at the end.
 
     Attributes:
         active: 1 from a rank that has data.

@@ -23,7 +23,7 @@ from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.epochs import SynchronousScript
 from nexus.torch.core import start
 from nexus.torch.core.model import LoadDetector, optimized_tensors, same_model
-from nexus.torch.core.rank import activity, ending, negotiate, replica, uncompiled
+from nexus.torch.core.rank import activity, ending, replica, uncompiled
 from nexus.torch.core.state import NamedState, SynchronousSnapshot
 from nexus.torch.core.state.revision import warn_of_early_end
 from nexus.torch.ddp import zero_copy
@@ -274,7 +274,6 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         rounds = _make_rounds(group, module, optimizer, loader, also, state, self._zero_copy)
 
         # Give all ranks the model of rank 0, unless the training has already begun.
-        negotiate(group)
         equalize_models = partial(same_model.equalize, group, module, self._zero_copy.register_model)
         if rounds:
             rounds.open(equalize_models)

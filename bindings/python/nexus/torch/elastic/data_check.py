@@ -19,8 +19,8 @@ _CUT_ADVICE = (
     "or a stream, give all ranks the same batches"
 )
 _RELEASE_ADVICE = (
-    "A rank of release 0.5.0 or earlier has begun this epoch, and needs the same batch size on all ranks. For "
-    "different sizes, upgrade all workers, and train into the next epoch first"
+    "Release 0.5.0 or an earlier one has begun this epoch, so it needs the same batch size on all ranks. For "
+    "different sizes, train into the next epoch first"
 )
 
 

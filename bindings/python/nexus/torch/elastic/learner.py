@@ -27,7 +27,6 @@ from nexus.torch.core.model import UNDONE_MESSAGE, ModelTensors, StepDetector, U
 from nexus.torch.core.model.frozen import FrozenChanges, find_unfrozen
 from nexus.torch.core.rank import activity, is_job_ending, log, replica
 from nexus.torch.core.rank.ending import has_failed
-from nexus.torch.core.rank.hello import RELEASE_0_6
 from nexus.torch.core.rank.last_model import SAVE_ERRORS
 from nexus.torch.core.rank.stop_signal import StopSignal, exit_by_stop_signal
 from nexus.torch.core.start import Options
@@ -266,7 +265,7 @@ class ElasticLearner:
             participant.call_or_switch_timeline(self.connection.merger.refresh_late_parameters)
         if cycle is not Cycle.AWAIT or not participant.is_in_rounds:
             participant.join_rounds()
-            if cycle is Cycle.CLOSE and self._may_close():
+            if cycle is Cycle.CLOSE and not replica.has_to_stop():  # a rank that stops does not end the training
                 participant.close_pass()
             self.coordinator.request_cycle()
         self._rounds.serve_until_merged(timeline)
@@ -281,11 +280,6 @@ class ElasticLearner:
             self.connection.checkpoints.save(participant.status, is_last=is_stopping)
         if self._stage is not _Stage.DRAINED and self._must_exit:
             exit_by_stop_signal()
-
-    def _may_close(self) -> bool:
-        """A rank of release 0.5.0 cannot open the pass again. A rank that stops does not end the training."""
-        is_known = replica.lead("the release", lambda: self._group.oldest_release >= RELEASE_0_6)
-        return is_known and not replica.has_to_stop()
 
     @activity.exchanging
     def reset_model_to_base(self) -> None:

@@ -21,7 +21,6 @@ from nexus.group import Group
 from nexus.torch.core.exchange import BufferLayout, Fragments, advice, first_model, momentum
 from nexus.torch.core.model import ModelTensors, TensorsByName
 from nexus.torch.core.rank import RESUMED, Refusal, log
-from nexus.torch.core.rank.hello import RELEASE_0_5, RELEASE_0_6
 from nexus.torch.core.state import SavedScript, Snapshot, State, read_model
 from nexus.torch.elastic.checkpoints import CheckpointWriter, ElasticCheckpoint
 from nexus.torch.elastic.conversion import CheckpointToConvert, Conversion
@@ -155,11 +154,8 @@ class Timeline:
             status = wait.poll_coordinator()
 
     def _should_compare_checksums(self) -> bool:
-        """Returns whether the ranks compare their initial weights, so that blocks which they have need not travel.
-
-        In a job that has begun under 0.4.0, a founder of release 0.5.0 gives no checksums.
-        """
-        return self._group.oldest_release >= RELEASE_0_5 and first_model.is_worth_comparing(self._fragments.trained)
+        """Returns whether the ranks compare their initial weights, so that blocks which they have need not travel."""
+        return first_model.is_worth_comparing(self._fragments.trained)
 
     def _copy_model_to_base(self) -> None:
         for fragment in self._fragments:
@@ -181,7 +177,7 @@ class Timeline:
     def _count_cycles(self, status: Status) -> int:
         """Returns at most how many cycles the timeline has had. Cycles count on after a checkpoint."""
         first_cycle = torch.zeros(1, dtype=torch.float32, device="cpu")
-        if self._resumed_base is None or self._group.oldest_release < RELEASE_0_6:
+        if self._resumed_base is None:
             return status.cycle
         try:
             self._group.base(first_cycle, name=_FIRST_CYCLE_NAME, timeline=status.timeline, create=False)

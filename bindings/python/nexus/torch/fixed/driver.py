@@ -14,7 +14,7 @@ from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import DividedData, Position, Share, Stream, resize_data
 from nexus.torch.core.model import TensorsByName, shards
-from nexus.torch.core.rank import RELEASE_0_4, RESUMED, activity, ending, log, replica, task_path
+from nexus.torch.core.rank import RESUMED, activity, ending, log, replica, task_path
 from nexus.torch.core.state import (
     SavedData,
     Snapshot,
@@ -31,6 +31,7 @@ from nexus.torch.core.state.snapshots import SavedSchedule, Settings
 from nexus.torch.fixed.checkpoints import count_batches
 from nexus.torch.fixed.interval import resize_interval_state
 from nexus.torch.fixed.learner import FixedLearner
+from nexus.torch.legacy import RELEASE_0_4
 
 
 class FixedLoop(driver.Loop):

@@ -22,7 +22,7 @@ from nexus.torch.core.model import (
 )
 from nexus.torch.core.model.frozen import FrozenChanges
 from nexus.torch.core.model.last_step import LastStepWeights
-from nexus.torch.core.rank import RELEASE_0_4, Refusal, is_job_ending, log, replica, task_path
+from nexus.torch.core.rank import Refusal, is_job_ending, log, replica, task_path
 from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.start import Options
 from nexus.torch.core.state import (
@@ -42,6 +42,7 @@ from nexus.torch.fixed.exchange import ATTRIBUTES, Cycle, Digest, Exchange, Inne
 from nexus.torch.fixed.frozen import FrozenParameters
 from nexus.torch.fixed.journal import Journal
 from nexus.torch.fixed.streaming import StreamingExchange
+from nexus.torch.legacy import RELEASE_0_4
 
 #: When the job is stopped, the ranks train on for at most this long, to reach the next exchange.
 _LAST_EXCHANGE_S = 3.0

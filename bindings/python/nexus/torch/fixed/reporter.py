@@ -8,13 +8,13 @@ from typing import Any
 
 from nexus.group import Group
 from nexus.torch.core.exchange import LinkWatch, Measurements, policy
-from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.fixed.base import BaseParameters
 from nexus.torch.fixed.exchange import Cycle, Digest
 from nexus.torch.fixed.history import CycleHistory
 from nexus.torch.fixed.interval import SyncInterval
 from nexus.torch.fixed.journal import Journal
 from nexus.torch.fixed.sync_header import RankStatus, SyncHeader
+from nexus.torch.legacy import RELEASE_0_5
 
 
 class Reporter:
@@ -32,10 +32,7 @@ class Reporter:
         history: CycleHistory,
         journal: Journal,
         interval: SyncInterval,
-        may_refine: bool,
     ):
-        """``may_refine``: all ranks know the fields ``fine_codec`` and ``period``."""
-        self._may_refine = may_refine
         self._closed_at = time.monotonic()
         self._group = group
         self._base = base
@@ -84,7 +81,7 @@ class Reporter:
 
     def _count_fine_codecs(self, cycle: Cycle, measurements: Measurements) -> int:
         """Returns ``fine_codec`` for the sync header of a cycle."""
-        if not cycle.is_closing or not self._may_refine:
+        if not cycle.is_closing:
             return 0
         now = time.monotonic()
         seconds, self._closed_at = now - self._closed_at, now
@@ -154,6 +151,6 @@ class Reporter:
             rate_share=cycle.rate_share,
             fragments=measurements.fragments,
             fine_codec=self._count_fine_codecs(cycle, measurements),
-            period=cycle.inner.batches_per_step if self._may_refine else 0,
+            period=cycle.inner.batches_per_step,
             release=RELEASE_0_5,
         )

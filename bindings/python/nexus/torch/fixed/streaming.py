@@ -12,8 +12,7 @@ from nexus.group import BASE_BLOCK, Group
 from nexus.torch.core.data.duplicates import are_duplicates
 from nexus.torch.core.exchange import BufferLayout, CommonValues, Overrides, count_elements
 from nexus.torch.core.model import ModelTensors, wait_for_gpus
-from nexus.torch.core.rank import RELEASE_0_4, Refusal, log, negotiate
-from nexus.torch.core.rank.hello import FINE_CODEC
+from nexus.torch.core.rank import Refusal, log
 from nexus.torch.core.state import State
 from nexus.torch.fixed.base import BaseParameters, checksum
 from nexus.torch.fixed.exchange import Clock, Cycle, Digest, DigestCheck, Exchange, ReadState
@@ -26,6 +25,7 @@ from nexus.torch.fixed.reporter import Reporter
 from nexus.torch.fixed.running import RunningExchange
 from nexus.torch.fixed.saver import Saver
 from nexus.torch.fixed.sync_header import HeaderTable, SyncHeader, SyncHeaders
+from nexus.torch.legacy import RELEASE_0_4
 
 
 def _check_headers(headers: SyncHeaders, check: DigestCheck) -> None:
@@ -50,8 +50,8 @@ class StreamingExchange(Exchange):
         if overrides.every is not None and overrides.codec not in ("auto", "none"):
             # A push to the rank's own worker is not encoded, so moving an aggregator would change bits.
             group.pin_aggregators()
-        common = negotiate(group)
-        began_under_0_4 = common.release <= RELEASE_0_4
+        # The aggregators of such a job may have stored the training in the form of that release.
+        began_under_0_4 = group.oldest_release <= RELEASE_0_4
         self._header_table = HeaderTable(group, began_under_0_4)
         # With this grain, a fragment has equally many chunks for each aggregator, if each rank has one beside it.
         grain = BASE_BLOCK * group.world_size if overrides.is_cycle_automatic and not began_under_0_4 else 0
@@ -59,8 +59,7 @@ class StreamingExchange(Exchange):
         self._interval = SyncInterval(overrides, self._base.measure)
         self._clock = Clock()
         self._history = CycleHistory(self._base, journal)
-        may_refine = FINE_CODEC in common.features
-        self._reporter = Reporter(group, self._base, self._history, journal, self._interval, may_refine)
+        self._reporter = Reporter(group, self._base, self._history, journal, self._interval)
         self._saver = Saver(group, self._base, self._history, journal, tensors, overrides)
         self._sender = StateSender(group.rank, journal.folder.with_suffix(".sent"), self._history, self._interval)
         self._running: RunningExchange | None = None

@@ -98,7 +98,7 @@ class SyncHeader(NamedTuple):
     cores: Word = 0
     fragments: Byte = 0
     fine_codec: Byte = 0  # For so many of ``policy.FINE_CODECS``, the rank's link has room in this closing exchange.
-    period: Word = 0  # The batches in a step of the optimizer. It is 0 in a job with a rank of release 0.5.0.
+    period: Word = 0  # The batches in a step of the optimizer. It is 0 in a journal of release 0.5.0.
 
     def with_final_digest(self, digest: Digest) -> SyncHeader:
         """Returns a copy of this header with the summaries of the frozen and trained weights, sent only at the end."""

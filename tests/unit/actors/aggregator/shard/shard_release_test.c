@@ -1,4 +1,4 @@
-/*  shard_release_test - the ranks of a job may differ by one release */
+/*  shard_release_test - a shard refuses a rank with an older library than another one */
 #include "actors/protocol/messages/release.h"
 #include "shard_fixture.h"
 
@@ -14,50 +14,25 @@ static void replace_rank (fixture_t *f, unsigned rank)
     give_view (f);
 }
 
-static void test_one_release_apart (void **state)
-{
-    (void)state;
-    fixture_t f;
-    set_up (&f);
-    contribute_with (&f, 0, RELEASE_OLDEST);
-    contribute_with (&f, 1, RELEASE);
-    contribute_with (&f, 2, RELEASE_OLDEST);
-    expect_all (&f, 1, 3);
-    tear_down (&f);
-}
-
-/*  A relay of 0.4.0 names its own release for the ranks behind it. */
-static void test_old_libraries_work_together (void **state)
-{
-    (void)state;
-    fixture_t f;
-    set_up (&f);
-    contribute_with (&f, 0, 4);
-    contribute_with (&f, 1, 1);
-    contribute_with (&f, 2, 1);
-    expect_all (&f, 1, 3);
-    tear_down (&f);
-}
-
 static void test_the_older_rank_is_refused (void **state)
 {
     (void)state;
     fixture_t f;
     set_up (&f);
-    contribute_with (&f, 0, 3);
-    contribute_with (&f, 1, 5);
+    contribute_with (&f, 0, 6);
+    contribute_with (&f, 1, 7);
     assert_true (harness_quiet (f.h));
-    f.push.release = 3;
+    f.push.release = 6;
     push (&f, 0, PUSH_ASK, NULL);
     expect_refusal (&f, 0, NEXUS_UNAVAILABLE,
-                    "rank 0 has Nexus 0.3, which is too old for rank 1 with Nexus 0.5");
-    contribute_with (&f, 2, 3);
-    expect_refusal (&f, 2, NEXUS_UNAVAILABLE, RELEASE_ADVICE);
+                    "rank 0 has Nexus 0.6, which is too old for rank 1 with Nexus 0.7");
+    contribute_with (&f, 2, 6);
+    expect_refusal (&f, 2, NEXUS_UNAVAILABLE, "need the same release");
     /*  Their restarts bring the new library. */
     replace_rank (&f, 0);
     replace_rank (&f, 2);
-    contribute_with (&f, 0, 5);
-    contribute_with (&f, 2, 5);
+    contribute_with (&f, 0, 7);
+    contribute_with (&f, 2, 7);
     expect_all (&f, 1, 3);
     tear_down (&f);
 }
@@ -67,10 +42,10 @@ static void test_a_replaced_rank_does_not_count (void **state)
     (void)state;
     fixture_t f;
     set_up (&f);
-    contribute_with (&f, 1, 5);
+    contribute_with (&f, 1, 7);
     replace_rank (&f, 1);
     for (unsigned rank = 0; rank < WORLD; rank++)
-        contribute_with (&f, rank, 3);
+        contribute_with (&f, rank, 6);
     expect_all (&f, 1, 3);
     tear_down (&f);
 }
@@ -99,9 +74,7 @@ static void test_a_push_shows_its_release (void **state)
 
 int main (void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test (test_one_release_apart),
-                                       cmocka_unit_test (test_old_libraries_work_together),
-                                       cmocka_unit_test (test_the_older_rank_is_refused),
+    const struct CMUnitTest tests[] = {cmocka_unit_test (test_the_older_rank_is_refused),
                                        cmocka_unit_test (test_a_replaced_rank_does_not_count),
                                        cmocka_unit_test (test_a_push_shows_its_release)};
     return cmocka_run_group_tests (tests, NULL, NULL);

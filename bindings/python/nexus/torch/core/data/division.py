@@ -20,7 +20,6 @@ from nexus.torch.core.data.checksums import describe_loader
 from nexus.torch.core.data.share import Division, Share
 from nexus.torch.core.model import read_gradient_versions
 from nexus.torch.core.rank import HAS_PROCESSES, Refusal, gather_durable, log, replica
-from nexus.torch.core.rank.hello import FIRST_BATCH, negotiate
 from nexus.torch.core.state import SavedData
 
 #: Nexus watches at most so many batches of a stream, to see whether the loop divides them itself.
@@ -317,8 +316,6 @@ class DividedData:
 
         The ranks compare that before their first exchange, while a rank that moves still begins anew.
         """
-        if FIRST_BATCH not in negotiate(self._group).features:
-            return False
         return sum(row[0] for row in self._gather_trained("first batch")) > 1
 
     def _loop_divides_batches(self, can_gather: bool) -> bool:

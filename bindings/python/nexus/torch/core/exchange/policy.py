@@ -118,7 +118,7 @@ class Measurements:
         cores: The CPU cores of a machine.
         rate_share: The learning rate at the last exchange, as a share of the highest learning rate.
         period: The batches in one step of the inner optimizer.
-        limits_batches: ``STEPS_MAX`` counts batches, as it does for a rank of release 0.5.0.
+        limits_batches: ``STEPS_MAX`` counts batches, as it does in the replay of a journal of release 0.5.0.
     """
 
     ranks: int

@@ -3,7 +3,6 @@
 from nexus.torch.core.rank.activity import activity
 from nexus.torch.core.rank.agreement import gather_durable
 from nexus.torch.core.rank.ending import DifferentWeights, Refusal, record_disagreement, refusing
-from nexus.torch.core.rank.hello import RELEASE_0_4, negotiate
 from nexus.torch.core.rank.messages import log, show_log
 from nexus.torch.core.rank.replica import HAS_PROCESSES, Place, replica
 from nexus.torch.core.rank.table import SharedTable
@@ -21,7 +20,6 @@ from nexus.torch.core.rank.versions import TORCH_VERSION, uncompiled
 __all__ = [
     "HAS_PROCESSES",
     "OWN_FOLDER",
-    "RELEASE_0_4",
     "RESUMED",
     "TORCH_VERSION",
     "DifferentWeights",
@@ -33,7 +31,6 @@ __all__ = [
     "is_job_ending",
     "log",
     "may_have_trained_before",
-    "negotiate",
     "own_folder",
     "patience_s",
     "record_disagreement",
