@@ -2,6 +2,7 @@
 
 #include "runtime/clock.h"
 #include "runtime/memory.h"
+#include "runtime/utf8.h"
 
 #include <errno.h>
 #include <math.h>
@@ -114,24 +115,6 @@ __attribute__ ((format (printf, 2, 3))) static void put_format (line_t *line, co
     put_string (line, text);
 }
 
-/*  Returns the length of the UTF-8 sequence at text (RFC 3629), or 0 if it is not valid. */
-static size_t utf8_length (const unsigned char *text)
-{
-    if (text[0] < 0x80)
-        return 1;
-    size_t length = text[0] >= 0xc2 && text[0] <= 0xdf   ? 2
-                    : text[0] >= 0xe0 && text[0] <= 0xef ? 3
-                    : text[0] >= 0xf0 && text[0] <= 0xf4 ? 4
-                                                         : 0;
-    for (size_t i = 1; i < length; i++)
-        if ((text[i] & 0xc0) != 0x80)
-            return 0;
-    bool overlong = (text[0] == 0xe0 && text[1] < 0xa0) || (text[0] == 0xf0 && text[1] < 0x90);
-    bool surrogate = text[0] == 0xed && text[1] > 0x9f;
-    bool beyond = text[0] == 0xf4 && text[1] > 0x8f;
-    return overlong || surrogate || beyond ? 0 : length;
-}
-
 static void put_escaped (line_t *line, unsigned char c)
 {
     if (c == '\n')
@@ -150,7 +133,7 @@ static void put_quoted (line_t *line, const char *text)
     const unsigned char *end = next + VALUE_MAX_BYTES;
     put_string (line, "\"");
     while (*next && next < end) {
-        size_t length = utf8_length (next);
+        size_t length = utf8_character_size (next, strnlen ((const char *)next, 4));
         if (length == 0) {
             put_string (line, "\xef\xbf\xbd"); /* U+FFFD */
             length = 1;

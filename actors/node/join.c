@@ -6,7 +6,7 @@
 #include "actors/protocol/messages/release.h"
 #include "runtime/clock.h"
 #include "runtime/durable_file.h"
-#include "runtime/first_word.h"
+#include "runtime/utf8.h"
 #include "transport/join_token.h"
 
 #include <errno.h>
@@ -54,8 +54,10 @@ static int read_token (const char *path, join_token_t *token, nexus_error_t *err
                                       "of a join token: make one with nexus worker token");
     size_t size = fread (text, 1, sizeof (text) - 1, file);
     fclose (file);
-    const char *word = first_word (text, size);
-    return join_token_parse (token, word, error) ? nexus_error_prefix (error, "%s: ", path) : 0;
+    const char *word = utf8_first_word (text, size, error);
+    if (!word || join_token_parse (token, word, error))
+        return nexus_error_prefix (error, "%s: ", path);
+    return 0;
 }
 
 /*  Checks that the certificate is for this node, and that the root of the token's cluster has

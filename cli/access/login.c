@@ -11,7 +11,7 @@
 #include "cli/setup/master_access.h"
 #include "runtime/behaviour.h"
 #include "runtime/clock.h"
-#include "runtime/first_word.h"
+#include "runtime/utf8.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -138,8 +138,9 @@ static int read_token (login_t *self, nexus_error_t *error)
     if (!path && !asks && read_line (typed, sizeof (typed)))
         buffer_append (&file, typed, strlen (typed));
     buffer_append (&file, "", 1);
-    int rc = cluster_access_set_token (&self->access, first_word ((char *)file.data, file.size - 1),
-                                       error);
+    const char *word = utf8_first_word ((char *)file.data, file.size - 1, error);
+    int rc = word ? cluster_access_set_token (&self->access, word, error)
+                  : nexus_error_prefix (error, "%s: ", path ? path : "standard input");
     explicit_bzero (typed, sizeof (typed));
     explicit_bzero (file.data, file.size);
     buffer_free (&file);

@@ -10,7 +10,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-enum { FILE_MAX = 4 * SECRET_VALUE_MAX }; /* UTF-16 with CR LF is that much larger */
+enum { FILE_MAX = 4 * SECRET_VALUE_MAX }; /* the value has no CR and no blank lines around it */
 
 static const option_t set_options[] = {
     {"file", 'f', "FILE", .doc = "Read the value from FILE. \"-\": from standard input."},
@@ -57,8 +57,8 @@ static int read_value (const options_t *options, const char *name, buffer_t *val
     int rc = !file && isatty (STDIN_FILENO)
                  ? prompt_hidden (question, &saved, error)
                  : file_read (file ? file : "-", FILE_MAX, &saved, error);
-    if (rc == 0)
-        rc = secret_value_from_file (saved.data, saved.size, value, error);
+    if (rc == 0 && secret_value_from_file (saved.data, saved.size, value, error))
+        rc = file && strcmp (file, "-") != 0 ? nexus_error_prefix (error, "%s: ", file) : -1;
     buffer_free (&saved);
     return rc;
 }

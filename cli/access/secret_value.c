@@ -2,11 +2,11 @@
 #include "cli/access/secret_value.h"
 
 #include "actors/protocol/tables/secret.h"
-#include "runtime/byte_order_mark.h"
 #include "runtime/memory.h"
+#include "runtime/utf8.h"
 
-#include <iconv.h>
 #include <stdlib.h>
+#include <string.h>
 
 int secret_value_check (const char *value, size_t size, nexus_error_t *error)
 {
@@ -17,32 +17,16 @@ int secret_value_check (const char *value, size_t size, nexus_error_t *error)
                                 size, SECRET_VALUE_MAX);
     if (!record_text_valid (value, size))
         return nexus_error_set (error, NEXUS_INVALID,
-                                "the value is not UTF-8 text, or has control characters: encode "
-                                "binary data with base64");
+                                "the value is not UTF-8 text, or has control characters: save "
+                                "text as UTF-8, and encode binary data with base64");
     return 0;
-}
-
-/*  Converts what the > of Windows PowerShell writes. text has room for twice the size. Returns the
-    size of the text, or 0 if the data is not UTF-16 with a byte order mark. */
-static size_t convert_utf16 (const uint8_t *data, size_t size, char *text)
-{
-    if (size < 2 || (memcmp (data, "\xff\xfe", 2) != 0 && memcmp (data, "\xfe\xff", 2) != 0))
-        return 0;
-    iconv_t converter = iconv_open ("UTF-8", "UTF-16");
-    if ((intptr_t)converter == -1)
-        return 0;
-    char *from = (char *)data, *to = text;
-    size_t room = 2 * size;
-    bool done = iconv (converter, &from, &size, &to, &room) != (size_t)-1;
-    iconv_close (converter);
-    return done ? (size_t)(to - text) : 0;
 }
 
 /*  Removes the byte order mark, and the CR of line ends. Returns the new size. */
 static size_t normalize_lines (char *text, size_t size)
 {
     size_t kept = 0;
-    for (size_t i = byte_order_mark_size (text, size); i < size; i++)
+    for (size_t i = utf8_mark_size (text, size); i < size; i++)
         if (text[i] != '\r' || (i + 1 < size && text[i + 1] != '\n'))
             text[kept++] = text[i];
     return kept;
@@ -69,12 +53,11 @@ static size_t trim_single_line (char *text, size_t size)
 
 int secret_value_from_file (const uint8_t *data, size_t size, buffer_t *out, nexus_error_t *error)
 {
-    size_t room = 2 * size + 1;
+    size_t room = size + 1;
     char *text = memory_new (room);
-    size_t converted = convert_utf16 (data, size, text);
-    if (!converted && size)
+    if (size)
         memcpy (text, data, size);
-    size = trim_single_line (text, normalize_lines (text, converted ? converted : size));
+    size = trim_single_line (text, normalize_lines (text, size));
     text[size] = 0;
     int rc = secret_value_check (text, size, error);
     if (rc == 0)

@@ -4,8 +4,8 @@
 #include "runtime/buffer.h"
 #include "runtime/error.h"
 
-/*  Appends the value and a zero byte to *out. A byte order mark is removed, UTF-16 with such a mark becomes
-    UTF-8, and CR LF becomes LF. A value of one line loses its end and blank lines around it. One of several lines keeps them,
+/*  Appends the value and a zero byte to *out. A byte order mark is removed, and CR LF becomes LF. A
+    value of one line loses its end and blank lines around it. One of several lines keeps them,
     because ssh rejects a key without the last one.
 
     Returns -1 if the value is empty, too large or not text. The error contains no part of it. */

@@ -3,6 +3,7 @@
 
 #include "cli/client/files.h"
 #include "cli/client/prompt.h"
+#include "runtime/utf8.h"
 
 #include <curl/curl.h>
 #include <gnutls/gnutls.h>
@@ -57,8 +58,8 @@ static int read_pem (const char *path, const char *label, const char *what, buff
     if (file->size && file->data[0] == DER_SEQUENCE)
         advice = "; convert PKCS #12 with openssl pkcs12 -in FILE -out NEW.pem, and DER with "
                  "openssl x509 or openssl pkey -inform der -in FILE -out NEW.pem";
-    else if (file->size && memchr (file->data, 0, file->size))
-        advice = "; if it is UTF-16, save it as UTF-8";
+    else if (utf8_find_bad_line (file->data, file->size))
+        advice = "; " UTF8_EXPECTED;
     else if (has (file, "CERTIFICATE REQUEST-----"))
         advice = ", only a request: your authority must sign it first";
     else if (has (file, "CERTIFICATE-----"))

@@ -4,7 +4,7 @@
 #include "actors/node/node.h"
 #include "actors/protocol/messages/api_token.h"
 #include "cli/client/files.h"
-#include "runtime/byte_order_mark.h"
+#include "runtime/utf8.h"
 #include "transport/connect/outbound.h"
 
 #include <assert.h>
@@ -64,7 +64,7 @@ int cluster_access_set_endpoints (cluster_access_t *access, const char *list, ne
 
 int cluster_access_set_token (cluster_access_t *access, const char *text, nexus_error_t *error)
 {
-    text += byte_order_mark_size (text, strlen (text));
+    text += utf8_mark_size (text, strlen (text));
     text += strspn (text, " \t\r\n");
     size_t size = strlen (text);
     while (size && strchr (" \t\r\n", text[size - 1]))

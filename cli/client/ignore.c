@@ -1,12 +1,11 @@
 /*  ignore - which files stay behind when a folder travels with a job */
 #include "cli/client/ignore.h"
 
-#include "runtime/byte_order_mark.h"
+#include "runtime/utf8.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <fnmatch.h>
-#include <iconv.h>
 #include <limits.h>
 #include <string.h>
 #include <unistd.h>
@@ -74,27 +73,6 @@ bool ignore_matches (const ignore_t *self, const char *path, bool is_folder)
 
 /*  ---- the file ------------------------------------------------------------------------------ */
 
-/*  Returns the text as UTF-8 without a byte order mark, or NULL. */
-static char *decode (char *data, size_t size)
-{
-    size_t room = 2 * size, mark = byte_order_mark_size (data, size);
-    char *text = memory_new (room + 1), *end = text;
-    bool good = true;
-    if (size >= 2 && (!memcmp (data, "\xff\xfe", 2) || !memcmp (data, "\xfe\xff", 2))) {
-        iconv_t converter = iconv_open ("UTF-8", "UTF-16");
-        good = (intptr_t)converter != -1;
-        if (good) {
-            good = iconv (converter, &data, &size, &end, &room) != (size_t)-1;
-            iconv_close (converter);
-        }
-    } else
-        end = mempcpy (text, data + mark, size - mark);
-    if (good && strlen (text) == (size_t)(end - text))
-        return text;
-    free (text);
-    return NULL;
-}
-
 char *ignore_read (const char *path, const char **ret_problem)
 {
     int fd = open (path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
@@ -106,8 +84,10 @@ char *ignore_read (const char *path, const char **ret_problem)
         *ret_problem = strerror (errno);
     else if (size > FILE_BYTES_MAX)
         *ret_problem = "this file is longer than 1 MiB";
-    else if (!(text = decode (data, (size_t)size)))
-        *ret_problem = "this is no text: save it as UTF-8";
+    else if (utf8_find_bad_line (data, (size_t)size))
+        *ret_problem = UTF8_EXPECTED;
+    else
+        text = memory_copy_text (data + utf8_mark_size (data, (size_t)size));
     if (fd >= 0)
         close (fd);
     free (data);

@@ -37,8 +37,8 @@ typedef struct ignore {
     ARRAY (ignore_rule_t) rules;
 } ignore_t;
 
-/*  Returns the text of a file of rules as UTF-8, also if it was saved as UTF-16 or with a byte order
-    mark; "" if there is no such file. Free it. Returns NULL with the reason in *ret_problem. */
+/*  Returns the text of a file of rules without a byte order mark; "" if there is no such file. Free
+    it. Returns NULL with the reason in *ret_problem. */
 char *ignore_read (const char *path, const char **ret_problem);
 
 /*  Creates the rules of a folder from the text of its .nexusignore. folder_size is the length of

@@ -1,7 +1,7 @@
 /*  program - how a file runs on the workers, and what it needs there */
 #include "cli/client/program.h"
 
-#include "runtime/byte_order_mark.h"
+#include "runtime/utf8.h"
 
 #include <ctype.h>
 #include <fcntl.h>
@@ -88,10 +88,9 @@ int program_recognize (const char *name, bool executable, const char *start, siz
                        arena_t *arena, program_t *ret_program, nexus_error_t *error)
 {
     size = size < FIRST_LINE_MAX ? size : FIRST_LINE_MAX;
-    size_t mark = byte_order_mark_size (start, size);
+    size_t mark = utf8_mark_size (start, size);
     const char *end = memchr (start, '\n', size);
     bool has_return = memchr (start, '\r', end ? (size_t)(end - start) : size);
-    bool wide = begins_with (start, size, "\xff\xfe") || begins_with (start, size, "\xfe\xff");
     program_t program = read_first_line (start + mark, size - mark, arena);
     if (executable &&
         (begins_with (start, size, "\177ELF") || (program.is_program && !mark && !has_return)))
@@ -101,9 +100,9 @@ int program_recognize (const char *name, bool executable, const char *start, siz
     else if (ends_with (name, ".sh") && !program.is_program)
         program = (program_t){true, "sh", NULL};
     bool shell = program.is_program && program.interpreter && find_shell (program.interpreter);
-    if (program.is_program && wide)
-        return nexus_error_set (error, NEXUS_INVALID, "%s is saved as UTF-16: save it as UTF-8",
-                                name);
+    /*  Python and shells read other encodings, too, but no wide characters. */
+    if (program.interpreter && program.is_program && memchr (start, 0, size < 4 ? size : 4))
+        return nexus_error_set (error, NEXUS_INVALID, "%s: " UTF8_EXPECTED, name);
     if (shell && (has_return || mark))
         return nexus_error_set (error, NEXUS_INVALID,
                                 "%s has %s, which a shell does not read: save it as UTF-8 with "
@@ -174,7 +173,7 @@ static bool is_import (const char *at, const char *end)
 
 bool program_imports_nexus (const char *source, size_t size)
 {
-    size_t start = byte_order_mark_size (source, size);
+    size_t start = utf8_mark_size (source, size);
     bool comment = false;
     for (size_t i = start; i <= size; i++) {
         char c = (char)(i < size ? source[i] : '\n');

@@ -12,8 +12,8 @@
 #include "cli/client/program.h"
 #include "cli/common/command.h"
 #include "cli/job/left_behind.h"
-#include "runtime/byte_order_mark.h"
 #include "runtime/record/words.h"
+#include "runtime/utf8.h"
 
 #include <ctype.h>
 #include <errno.h>
@@ -252,17 +252,19 @@ static json_t *read_json (reader_t *self)
 {
     json_error_t where;
     const char *text = (const char *)self->text.data;
-    size_t mark = byte_order_mark_size (text, self->text.size);
+    size_t mark = utf8_mark_size (text, self->text.size);
     json_t *json = json_loadb (text + mark, self->text.size - mark, JSON_REJECT_DUPLICATES, &where);
-    if (!json)
+    int bad_line = utf8_find_bad_line (text, self->text.size);
+    if (!json && bad_line)
+        record_fault (&self->faults, self->arena, "", bad_line, UTF8_EXPECTED);
+    else if (!json)
         record_fault (&self->faults, self->arena, "", where.line, "not JSON: %s", where.text);
     return json;
 }
 
 static int read_fields (reader_t *self, const record_t *record, job_spec_t *ret_spec)
 {
-    /*  Only the reader of YAML knows UTF-16, whose first byte is 0xfe or 0xff. */
-    if (!ends_with (self->file, ".json") || (self->text.size && *self->text.data >= 0xfe))
+    if (!ends_with (self->file, ".json"))
         return record_from_yaml (record, (const char *)self->text.data, self->text.size, 0,
                                  self->arena, ret_spec, &self->faults);
     json_t *json = read_json (self);

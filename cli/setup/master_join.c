@@ -7,7 +7,7 @@
 #include "cli/common/command.h"
 #include "runtime/behaviour.h"
 #include "runtime/clock.h"
-#include "runtime/first_word.h"
+#include "runtime/utf8.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -27,7 +27,9 @@ static int read_invitation (const char *text, invitation_t *invitation, nexus_er
                                 "expected an invitation (" INVITATION_PREFIX
                                 "...) or a readable file that contains one");
     buffer_append (&file, "", 1);
-    int rc = invitation_parse (invitation, first_word ((char *)file.data, file.size - 1), error);
+    const char *word = utf8_first_word ((char *)file.data, file.size - 1, error);
+    int rc = word ? invitation_parse (invitation, word, error)
+                  : nexus_error_prefix (error, "%s: ", text);
     explicit_bzero (file.data, file.size);
     buffer_free (&file);
     return rc;

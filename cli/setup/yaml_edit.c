@@ -1,7 +1,7 @@
 /*  yaml_edit - changes fields in a YAML document, and keeps all other bytes */
 #include "cli/setup/yaml_edit.h"
 
-#include "runtime/byte_order_mark.h"
+#include "runtime/utf8.h"
 
 #include <yaml.h>
 
@@ -171,7 +171,7 @@ static bool has_value (const record_t *record, const buffer_t *text, const void 
 bool yaml_edit (const record_t *record, const char *text, size_t size, const void *before,
                 const void *after, buffer_t *out)
 {
-    size_t skip = byte_order_mark_size (text, size);
+    size_t skip = utf8_mark_size (text, size);
     editor_t self = {.text = text + skip,
                      .size = size - skip,
                      .line_end = memmem (text, size, "\r\n", 2) ? "\r\n" : "\n",

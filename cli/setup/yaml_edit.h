@@ -9,8 +9,8 @@
 
 /*  Appends text to out, changed so that it has the value after. before is what record_from_yaml has
     read from text. A list or a map that differs is replaced as a whole. Returns false if the
-    document cannot be changed in place, such as JSON, UTF-16, or a changed value with an alias. Then
-    out is of no use. */
+    document cannot be changed in place, such as JSON, or a changed value with an alias. Then out
+    is of no use. */
 bool yaml_edit (const record_t *record, const char *text, size_t size, const void *before,
                 const void *after, buffer_t *out);
 

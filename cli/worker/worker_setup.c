@@ -9,16 +9,16 @@
 #include "cli/client/master_address.h"
 #include "cli/client/printable.h"
 #include "cli/common/command.h"
-#include "cli/setup/enrol.h"
-#include "cli/worker/ephemeral.h"
-#include "cli/setup/config_file.h"
 #include "cli/common/same_file.h"
+#include "cli/setup/config_file.h"
+#include "cli/setup/enrol.h"
 #include "cli/setup/yaml_edit.h"
+#include "cli/worker/ephemeral.h"
 #include "cli/worker/site_choice.h"
 #include "cli/worker/worker_restart.h"
 #include "cli/worker/worker_service.h"
-#include "runtime/first_word.h"
 #include "runtime/record/units.h"
+#include "runtime/utf8.h"
 #include "transport/resolve.h"
 
 #include <errno.h>
@@ -224,7 +224,8 @@ static int read_token (const char *text, join_token_t *token, nexus_error_t *err
         return nexus_error_prefix (error, "--token: expected a join token (" JOIN_TOKEN_PREFIX
                                           "...) or a file that contains one: ");
     buffer_append (&file, "", 1);
-    int rc = join_token_parse (token, first_word ((char *)file.data, file.size - 1), error);
+    const char *word = utf8_first_word ((char *)file.data, file.size - 1, error);
+    int rc = word ? join_token_parse (token, word, error) : -1;
     explicit_bzero (file.data, file.size);
     buffer_free (&file);
     return rc && !given ? nexus_error_prefix (error, "%s: ", text) : rc;

@@ -1,5 +1,6 @@
 /*  record - defaults, copies, comparison and checks of record values */
 #include "runtime/record/record_private.h"
+#include "runtime/utf8.h"
 
 #include <assert.h>
 #include <ctype.h>
@@ -130,21 +131,11 @@ figure_t record_integer_text (const record_field_t *field, const void *member)
 
 /*  ---- text -------------------------------------------------------------- */
 
-/*  Returns the length of the UTF-8 sequence at text. Returns 0 for invalid sequences (RFC 3629:
-    surrogates, overlong forms) and for C1 control characters. */
+/*  Returns the length of the UTF-8 sequence at text, or 0 if it is invalid or a C1 control character. */
 static size_t utf8_length (const unsigned char *text, size_t left)
 {
-    unsigned char lead = text[0];
-    size_t length = lead < 0xc2 ? 0 : lead < 0xe0 ? 2 : lead < 0xf0 ? 3 : lead < 0xf5 ? 4 : 0;
-    if (length == 0 || length > left)
-        return 0;
-    for (size_t i = 1; i < length; i++)
-        if ((text[i] & 0xc0) != 0x80)
-            return 0;
-    bool refused = (lead == 0xe0 && text[1] < 0xa0) || (lead == 0xed && text[1] > 0x9f) ||
-                   (lead == 0xf0 && text[1] < 0x90) || (lead == 0xf4 && text[1] > 0x8f) ||
-                   (lead == 0xc2 && text[1] < 0xa0);
-    return refused ? 0 : length;
+    size_t length = utf8_character_size (text, left);
+    return length == 2 && text[0] == 0xc2 && text[1] < 0xa0 ? 0 : length;
 }
 
 bool record_text_valid (const char *text, size_t size)

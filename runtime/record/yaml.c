@@ -1,10 +1,10 @@
 /*  yaml - reads and writes records as YAML
 
     Accepts the part of YAML 1.1 that users write by hand: block and flow style, all kinds of
-    quotes, comments, anchors and merge keys; in UTF-8 or UTF-16. Rejects tags and several documents
+    quotes, comments, anchors and merge keys; in UTF-8. Rejects tags and several documents
     in one file. Reads libyaml's events with a stack of fixed depth. */
-#include "runtime/byte_order_mark.h"
 #include "runtime/record/record_private.h"
+#include "runtime/utf8.h"
 
 #include <assert.h>
 #include <ctype.h>
@@ -215,7 +215,7 @@ static bool read_event (reader_t *self, const yaml_event_t *event)
     }
 }
 
-/*  Returns the line of an error. Those of the encoding have only an offset. */
+/*  Returns the line of an error. Those of control characters have only an offset. */
 static size_t find_problem_line (const yaml_parser_t *parser, const char *text, size_t size)
 {
     size_t line = 1;
@@ -234,7 +234,7 @@ static void refuse_syntax (reader_t *self, const yaml_parser_t *parser, const ch
     size_t line = find_problem_line (parser, text, size);
     const char *advice = "";
     if (parser->error == YAML_READER_ERROR)
-        advice = "; save the file as UTF-8 text";
+        advice = "; remove that character";
     else if (parser->error == YAML_SCANNER_ERROR && *parser->buffer.pointer == '\t')
         advice = "; indent with spaces, not with tabs";
     else if (memmem (text, size, "\xc2\xa0", 2))
@@ -276,15 +276,19 @@ int record_from_yaml (const record_t *record, const char *text, size_t size, uns
     record_loader_t loader;
     record_loader_init (&loader, flags, arena, faults);
     reader_t reader = {.loader = &loader};
+    text = text ? text : ""; /* libyaml asserts that it is not NULL */
+    int bad_line = size > RECORD_DOCUMENT_MAX ? 0 : utf8_find_bad_line (text, size);
     if (size > RECORD_DOCUMENT_MAX)
         record_fault (faults, arena, "", 0, "the document has %zu bytes: at most %d are read", size,
                       RECORD_DOCUMENT_MAX);
-    else /* libyaml asserts that the text is not NULL, even if it is empty */
-        read_document (&reader, text ? text : "", size);
+    else if (bad_line)
+        refuse (&reader, bad_line, UTF8_EXPECTED);
+    else
+        read_document (&reader, text, size);
     /*  Not all JSON is YAML 1.1: it writes an emoji as two escapes, for example. */
-    size_t skip = reader.malformed && text ? byte_order_mark_size (text, size) : 0;
-    json_t *json = reader.malformed && text
-                       ? json_loadb (text + skip, size - skip, JSON_REJECT_DUPLICATES, NULL)
+    size_t mark = utf8_mark_size (text, size);
+    json_t *json = reader.malformed
+                       ? json_loadb (text + mark, size - mark, JSON_REJECT_DUPLICATES, NULL)
                        : NULL;
     if (json) {
         arena_reset (&loader.scratch);

@@ -1,9 +1,9 @@
 /*  What users type or save: sizes, times, cores, command lines, scripts, tokens. */
 #include "cli/client/printable.h"
 #include "cli/client/program.h"
-#include "runtime/first_word.h"
 #include "runtime/record/units.h"
 #include "runtime/record/words.h"
+#include "runtime/utf8.h"
 
 #include <assert.h>
 #include <stdlib.h>
@@ -66,7 +66,8 @@ int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size)
     char *shown = printable_copy (text);
     assert (record_text_valid (shown, strlen (shown)) && !strpbrk (shown, "\t\n"));
     free (shown);
-    assert (!strpbrk (first_word (text, size), " \t\r\n"));
+    const char *word = utf8_first_word (text, size, NULL);
+    assert (!word || !strpbrk (word, " \t\r\n"));
     arena_reset (&arena);
     return 0;
 }

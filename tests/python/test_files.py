@@ -24,14 +24,8 @@ CASES = {
         "a",
         ".env, a.log (.nexusignore)",
     ),
-    "utf-16": (
-        {".gitignore": "größe\r\nb\r\n".encode("utf-16"), "größe": "", "a": "", "b": ""},
-        ".",
-        "a",
-        "b, größe (.gitignore)",
-    ),
-    "carriage returns, latin-1": (
-        {NEXUSIGNORE: b"# gr\xf6\xdfe\ra  \rb", "a": "", "b": "", "c": ""},
+    "carriage returns": (
+        {NEXUSIGNORE: "# größe\ra  \rb", "a": "", "b": "", "c": ""},
         ".",
         "c",
         "a, b (.nexusignore)",
@@ -150,7 +144,9 @@ REFUSED = {
     "absolute link": ({"l": Path("/etc/passwd")}, "l: a symbolic link that leads out"),
     "link upwards": ({"a/l": Path("../../x")}, "l: a symbolic link that leads out"),
     "link through a link": ({"l": Path("."), "m": Path("l/..")}, "m: a symbolic link that leads out"),
-    "rules that are no text": ({NEXUSIGNORE: "a".encode("utf-16-le")}, "nexusignore: this is no text"),
+    "rules in UTF-16": ({".gitignore": ".env\r\n".encode("utf-16")}, "gitignore: this is not UTF-8 text: save"),
+    "UTF-16 without a mark": ({NEXUSIGNORE: "a".encode("utf-16-le")}, "nexusignore: this is not UTF-8 text: save"),
+    "rules in Latin-1": ({NEXUSIGNORE: "größe".encode("latin-1")}, "nexusignore: this is not UTF-8 text: save"),
 }
 LIST = r"find . -mindepth 1 ! -name '.*ignore' ! -name 'task.*' -printf '%P\t%y\t%l\t%T@\n'"
 

@@ -201,13 +201,14 @@ ROCKET = json.dumps({"name": "a", "command": ["echo", "\N{ROCKET}"], "files": ["
 JOB_FILES = {
     "byte order mark": ("a.yaml", "\ufeff" + PLAIN, {"command": ["echo", "é"]}),
     "Windows line ends": ("a.yaml", PLAIN.replace("\n", "\r\n"), {"command": ["echo", "é"]}),
-    "UTF-16": ("a.yaml", PLAIN.encode("utf-16"), {"command": ["echo", "é"]}),
+    "UTF-16": ("a.yaml", PLAIN.encode("utf-16"), "a.yaml:1: .*save the file as UTF-8"),
     "Latin-1": ("a.yaml", PLAIN.encode("latin-1"), "a.yaml:2: .*save the file as UTF-8"),
     "tabs between words": ("a.yaml", PLAIN.replace(": ", ":\t"), {"files": ["data"]}),
     "document markers": ("a.yaml", f"---\n{PLAIN}...\n# end", {"files": ["data"]}),
     "JSON with an emoji": ("a.json", ROCKET, {"command": ["echo", "\N{ROCKET}"]}),
     "JSON named YAML": ("a.yaml", ROCKET, {"command": ["echo", "\N{ROCKET}"]}),
-    "JSON in UTF-16": ("a.json", json.dumps(yaml.safe_load(PLAIN)).encode("utf-16"), {"command": ["echo", "é"]}),
+    "JSON in UTF-16": ("a.json", ROCKET.encode("utf-16"), "a.json:1: .*save the file as UTF-8"),
+    "JSON with a byte order mark": ("a.json", "\ufeff" + ROCKET, {"command": ["echo", "\N{ROCKET}"]}),
     "JSON with a field twice": ("a.json", '{"name": "a", "name": "b", "command": ["x"]}', "duplicate"),
     "booleans": (
         "a.yaml",
@@ -318,7 +319,7 @@ PROGRAMS = [
     ({"a.sh": "#!/bin/bash -e\n"}, {"command": ["bash", "-e", "a.sh"]}),
     ({"a.sh": "true\r\n"}, "Windows line ends"),
     ({"a.sh": "\ufeff#!/bin/sh\n"}, "byte order mark"),
-    ({"a.py": "print(1)".encode("utf-16")}, "UTF-16"),
+    ({"a.py": "print(1)".encode("utf-16")}, "a.py: this is not UTF-8"),
     ({"a.c": "int main;"}, "is not executable"),
     ({"a.py": "import nexus"}, {"aggregation.shards": 2, "launch": "plain"}),
     ({"a.py": "init_process_group()"}, {"aggregation.shards": 0, "launch": "torchrun"}),
@@ -533,12 +534,14 @@ def test_python_names_a_malformed_endpoint(endpoint):
         Client(endpoint, system_authorities=True)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_client_files(master, put, encoding):
+def test_client_files(master, put):
     endpoint, token, authority = read_config(master)
     text = f"x-a: &a\r\n  token: ' {token} '\r\n<<: *a\r\nendpoints: {endpoint}\r\nauthority: {authority}\r\nsystem_authorities: No"
-    save({".config/nexus/client.yaml": text.encode(encoding)})
+    save({".config/nexus/client.yaml": text.encode("utf-8-sig")})
     put()
+    save({".config/nexus/client.yaml": text.encode("utf-16")})
+    with pytest.raises(nexus.Error, match=r"client.yaml:1: .*save the file as UTF-8"):
+        put()
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to another user")
@@ -638,6 +641,9 @@ def test_login_with_a_proxy(master, proxy):
         command("login", endpoint, "--fingerprint", "0" * 64)
     fingerprint = next(found for found in re.findall("[0-9a-f]{64}", str(caught.value)) if found != "0" * 64)
     save({"token": f"\r\n{token}\r\n".encode("utf-16")})
+    with pytest.raises(nexus.Error, match="token: this is not UTF-8"):
+        command("login", endpoint, "--fingerprint", fingerprint, "--token-file", "token")
+    save({"token": f"\r\n{token}\r\n".encode("utf-8-sig")})
     command("login", endpoint, "--fingerprint", fingerprint, "--token-file", "token")
     assert proxy.targets == ["closed.invalid:7443"]
 

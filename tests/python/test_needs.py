@@ -73,8 +73,8 @@ TRAVELS = {
         ["b.whl", "lib/setup.py", "r/a.txt", "w/c.whl"],
     ),
     "the project itself": ({R: "-e .", "setup.py": "", "env/pyvenv.cfg": ""}, R, [R, "setup.py"]),
-    "PowerShell": (
-        {R: "-r größe.txt\r\n".encode("utf-16"), "größe.txt": b"\xef\xbb\xbf-f w\r\n", "w/a": ""},
+    "Windows": (
+        {R: "-r größe.txt\r\n".encode("utf-8-sig"), "größe.txt": b"\xef\xbb\xbf-f w\r\n", "w/a": ""},
         R,
         ["größe.txt", R, "w/a"],
     ),
@@ -93,7 +93,8 @@ TRAVELS = {
     "missing": ({}, R, "cannot read the requirements requirements.txt: No such file"),
     "a folder": ({"r/a": ""}, "r", "requirements r: expected a requirements.txt"),
     "conda": ({"environment.yml": ""}, "environment.yml", "create a conda environment with a setup command"),
-    "no text": ({R: b"a\0b"}, R, "this is no text"),
+    "no text": ({R: b"a\0b"}, R, "this is not UTF-8 text"),
+    "UTF-16": ({R: "-r b.txt", "b.txt": "torch".encode("utf-16")}, R, "b.txt: this is not UTF-8 text"),
     "missing list": ({R: "a \\\n b\n\n-r base.txt"}, R, "requirements.txt:4: base.txt does not exist"),
     "missing wheels": ({"pyproject.toml": PROJECT, "lib/a": ""}, "pyproject.toml", "toml:11: wheels does not exist"),
     "out of reach": ({R: "-e ../lib", "../lib/a": ""}, R, r"txt:1: \.\./lib cannot travel.*a folder that contains it"),

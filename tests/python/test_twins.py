@@ -20,6 +20,7 @@ from nexus._client import (
     progress,
     proxy,
     transfer,
+    text_file,
 )
 from nexus._client.requirements import Requirements
 
@@ -61,7 +62,7 @@ def ignores(folders, path):
 
 def read_rules(content):
     try:
-        return ignore.read_text(save("rules", content)).decode()
+        return text_file.read(save("rules", content))
     except ValueError:
         return None
 

@@ -310,10 +310,18 @@ def test_the_index_in_the_file_overrules_the_workers_mirror(tmp_path, uv, mirror
     python, _ = make_python(tmp_path / "python")
     offer(mirror.folder / "usual", "tool", 2)
     offer(mirror.folder / "own", "tool", "2+cu126")
-    (tmp_path / "more.txt").write_bytes(f"# -i nowhere\r\n--index-url={mirror.url}/own\r\n".encode("utf-16"))
+    (tmp_path / "more.txt").write_bytes(f"# -i nowhere\r\n--index-url={mirror.url}/own\r\n".encode("utf-8-sig"))
     built = build(tmp_path, python, "-r more.txt\ntool\n", PATH=uv, **{variable: mirror.url + "/usual"})
     assert built.returncode == 0, built.stdout
     assert find_version(tmp_path, "tool") == "2+cu126"
+
+
+def test_a_list_in_another_encoding_is_refused(tmp_path, uv):
+    python, _ = make_python(tmp_path / "python")
+    (tmp_path / "more.txt").write_text("tool\n", encoding="utf-16")
+    built = build(tmp_path, python, "-r more.txt\n", PATH=uv)
+    assert built.returncode == 1
+    assert "more.txt: this is not UTF-8 text" in built.stdout
 
 
 # ---- the build of PyTorch ----

@@ -72,9 +72,8 @@ as_json() {
     printf '{"name": "pc", "site": "%s", "dir": "pc", "master_urls": ["%s"], "resources": {"cpu": 0.25, "memory": "1GiB"},' "$(value site)" "$url"
     printf '"masters": [{"name": "m1", "key": "%s", "endpoint": "%s"}]}' "$(value key)" "$(value endpoint)"
 }
-as_utf16() { iconv -t UTF-16 plain; }
 with_anchor() { sed 's/cpu: 0.25/cpu: \&cores 0.25/; s/^labels:.*/labels: {cores: *cores}/' plain; }
-for form in as_json as_utf16 with_anchor; do
+for form in as_json with_anchor; do
     "$form" | tee edited >pc/worker.yaml
     start --cpu 0.75
     stop

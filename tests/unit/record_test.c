@@ -915,7 +915,8 @@ static void test_yaml_refuses (void **state)
     expect_yaml_refused ("name: x\n\tport: 1\n", 2, "not YAML");
     expect_yaml_refused ("name: \"x\n", 2, "not YAML");
     expect_yaml_refused ("name: x\nport: {\n", 3, "not YAML");
-    expect_yaml_refused ("name: x\xff\n", 1, "not YAML");
+    expect_yaml_refused ("name: x\xff\n", 1, "not UTF-8");
+    expect_yaml_refused ("name: x\n# \x1b\n", 2, "remove that character");
     expect_yaml_refused ("name: \"a\\0b\"\n", 1, "expected text of 1 to 63 bytes");
     expect_yaml_refused ("", 1, "missing");
     expect_yaml_refused ("# nothing but a comment\n", 1, "missing");

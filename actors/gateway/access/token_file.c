@@ -1,8 +1,8 @@
 /*  token_file - the file with the tokens of the first administrators */
 #include "actors/gateway/access/token_file.h"
 
-#include "runtime/byte_order_mark.h"
 #include "runtime/memory.h"
+#include "runtime/utf8.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -99,15 +99,18 @@ static int read_entries (token_file_t *self, FILE *file, nexus_error_t *error)
     char line[512];
     for (int number = 1; fgets (line, sizeof (line), file); number++) {
         entry_t entry;
-        size_t skip = number == 1 ? byte_order_mark_size (line, strlen (line)) : 0;
-        int found = parse_line (line + skip, &entry);
+        size_t skip = number == 1 ? utf8_mark_size (line, strlen (line)) : 0;
+        bool is_text = !utf8_find_bad_line (line, strlen (line));
+        int found = is_text ? parse_line (line + skip, &entry) : -1;
         if (found < 0)
             return nexus_error_set (
                 error, NEXUS_INVALID,
-                "token file %s, line %d: expected a hash of 64 hex digits, a name and "
-                "a role (viewer, submitter, operator, admin or joiner); until this is corrected, "
-                "the API rejects all tokens of the file",
-                self->path, number);
+                "token file %s, line %d: %s; until this is corrected, the API rejects all tokens "
+                "of the file",
+                self->path, number,
+                is_text ? "expected a hash of 64 hex digits, a name and a role (viewer, submitter, "
+                          "operator, admin or joiner)"
+                        : UTF8_EXPECTED);
         if (found && self->count == TOKEN_FILE_MAX)
             return nexus_error_set (error, NEXUS_EXHAUSTED, "token file %s: more than %d tokens",
                                     self->path, TOKEN_FILE_MAX);

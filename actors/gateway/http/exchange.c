@@ -4,7 +4,7 @@
 #include "actors/gateway/http/openapi.h"
 #include "actors/gateway/http/plugin_exchange.h"
 #include "actors/gateway/http/problem.h"
-#include "runtime/byte_order_mark.h"
+#include "runtime/utf8.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -156,11 +156,13 @@ static void read_json (http_exchange_t *self, void *input)
 {
     const record_bytes_t *body = &self->request.body;
     const char *text = body->size ? (const char *)body->data : "{}";
-    size_t size = body->size ? body->size : 2, skip = byte_order_mark_size (text, size);
+    size_t size = body->size ? body->size : 2, skip = utf8_mark_size (text, size);
     json_error_t error;
     json_t *json = json_loadb (text + skip, size - skip, JSON_REJECT_DUPLICATES, &error);
     if (json)
         record_from_json (self->route.parameters, json, 0, &self->arena, input, &self->faults);
+    else if (utf8_find_bad_line (text, size))
+        record_fault (&self->faults, &self->arena, "", 0, "this is not JSON in UTF-8");
     else
         record_fault (&self->faults, &self->arena, "", error.line > 0 ? error.line : 0,
                       "this is not JSON: %s", error.text);

@@ -28,7 +28,4 @@ names=("${@:2}")
 [ $# -gt 1 ] || mapfile -t names < <(find "$root/tests/unit" -name '*_test.c' -printf '%f\n' | sed 's/\.c$//' | sort |
     grep -vxFf <(printf '%s_test\n' "${left_out[@]}"))
 build_for_arm nvml_double cuda_driver_double nccl_double "${names[@]}"
-# Debian's glibc for cross compilers lacks the modules of iconv.
-GCONV_PATH=$("$root/cmake/portable/libraries" aarch64)/tools/aarch64-conda-linux-gnu/sysroot/usr/lib64/gconv
-export GCONV_PATH
 ctest --test-dir "$arm" --parallel $((6 * $(nproc))) --no-tests=error --output-on-failure -R "^unit\.($(IFS='|' && echo "${names[*]}"))\$"

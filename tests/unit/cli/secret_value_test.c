@@ -32,8 +32,6 @@ static void test_saved_forms (void **state)
     EXPECT ("\nhf_x\n  \n", "hf_x");
     EXPECT ("hf_x\r", "hf_x");
     EXPECT ("\xef\xbb\xbfhf_x\r\n\r\n", "hf_x");
-    EXPECT ("\xff\xfeh\0\xe4\0\r\0\n\0", "h\xc3\xa4");
-    EXPECT ("\xfe\xff\0h\0x", "hx");
     EXPECT (" two words \n", " two words ");
     EXPECT ("BEGIN\r\nkey\r\nEND\r\n", "BEGIN\nkey\nEND\n");
 }
@@ -46,7 +44,8 @@ static void test_refused (void **state)
     EXPECT ("\xef\xbb\xbf\r\n", "!empty");
     EXPECT ("a\0b", "!base64");
     EXPECT ("caf\xe9", "!UTF-8");
-    EXPECT ("\xff\xfeh\0x", "!UTF-8");
+    EXPECT ("\xff\xfeh\0\xe4\0\r\0\n\0", "!save text as UTF-8");
+    EXPECT ("\0h\0x", "!save text as UTF-8");
     memset (large, 'x', SECRET_VALUE_MAX);
     expect_read (large, SECRET_VALUE_MAX, large);
     large[SECRET_VALUE_MAX] = 'x';

@@ -45,9 +45,15 @@ def normalize(package: str) -> str:
 
 
 def read_text(path: Path) -> str:
-    data = path.read_bytes()
-    wide = data[:2] in (b"\xff\xfe", b"\xfe\xff")
-    return data.decode("utf-16" if wide else "utf-8-sig", "replace")
+    """Reads a file that may have another encoding, such as a script with a coding line or a licence."""
+    return path.read_bytes().decode("utf-8-sig", "replace")
+
+
+def read_list(path: Path) -> str:
+    try:
+        return path.read_bytes().replace(b"\0", b"\xff").decode("utf-8-sig")  # no text has a zero byte
+    except UnicodeDecodeError:
+        fail(f"{path}: this is not UTF-8 text: save the file as UTF-8")
 
 
 def strip_comments(text: str) -> str:
@@ -71,12 +77,13 @@ def is_list(path: Path) -> bool:
 
 def read_lists(file: Path) -> "dict[Path, str]":
     """Returns the texts of a requirements file and of those that it names."""
-    texts = {file: read_text(file)}
+    texts = {file: read_text(file) if file.suffix.lower() == ".py" else read_list(file)}
+    read = read_text if file.suffix.lower() in (".py", ".toml") else read_list  # these also name other texts
     unread = [file]
     while unread:
         current = unread.pop()
         for path in filter(is_list, named_paths(texts[current], current.parent)):
             if not any(map(path.samefile, texts)):
-                texts[path] = read_text(path)
+                texts[path] = read(path)
                 unread.append(path)
     return texts

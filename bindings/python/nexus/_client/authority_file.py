@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from nexus import _durable_file
+from nexus._client import text_file
 from nexus.errors import Error, Invalid, NotFound
 
 BLOCK = re.compile(r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]*)-----END CERTIFICATE-----", re.ASCII)
@@ -40,7 +41,7 @@ def _check_pem(path: str, label: str, what: str) -> None:
         "; convert PKCS #12 with openssl pkcs12 -in FILE -out NEW.pem, and DER with openssl x509 or "
         "openssl pkey -inform der -in FILE -out NEW.pem"
         if text.startswith("\x30")
-        else "; if it is UTF-16, save it as UTF-8"
+        else f"; {text_file.EXPECTED}"
         if "\0" in text
         else ""
     )

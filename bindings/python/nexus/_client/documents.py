@@ -6,34 +6,29 @@ for them without expanding aliases, which a few lines can make huge.
 
 from __future__ import annotations
 
-import codecs
 import importlib
 import json
 from pathlib import Path
 from typing import Any
 
+from nexus._client import text_file
 from nexus.errors import Invalid, NotFound
 
-SIZE_MAX = 1 << 20
 DEPTH_MAX = 8
 NULL = "tag:yaml.org,2002:null"
 MERGE = "tag:yaml.org,2002:merge"
 
 
 def read_text(path: Path, noun: str) -> str:
-    """Reads a file in UTF-8 or UTF-16, without its byte order mark."""
+    """Reads a text file. noun says in an error what it is."""
     try:
-        with path.open("rb") as file:
-            data = file.read(SIZE_MAX + 1)
+        return text_file.read(path)
     except OSError as error:
         raise NotFound(f"cannot read the {noun} {path}: {error.strerror}") from None
-    if len(data) > SIZE_MAX:
-        raise Invalid(f"{path} is larger than {SIZE_MAX >> 10} KiB")
-    try:
-        return data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise Invalid(f"{path}:{line}: {error.reason}; save the file as UTF-8 text") from None
+    except text_file.NotUtf8 as error:
+        raise Invalid(f"{path}:{error.line}: {error}") from None
+    except ValueError:
+        raise Invalid(f"{path} is larger than {text_file.SIZE_MAX >> 10} KiB") from None
 
 
 def _compose(text: str) -> Any:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import codecs
 import os
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-MOST = 1 << 20  # bytes of a file of rules
+from nexus._client import text_file
 
 _TOKEN = re.compile(rb"\\.|\[[!^]?\]?(?:\[:\w+:\]|\\.|(?!\[:\w+:\])[^\]])*\]|\*+|.", re.DOTALL)
 _MEMBER = re.compile(rb"\[:(\w+):\]|(?:\\(.)|(.))(?:-(?:\\(.)|(.)))?", re.DOTALL)
@@ -100,23 +99,10 @@ def parse(folder: Path, text: bytes) -> list[Rule]:
     return rules
 
 
-def read_text(path: Path) -> bytes:
-    """Returns a file as UTF-8 without a byte order mark. Raises OSError or ValueError."""
-    with path.open("rb") as stream:
-        text = stream.read(MOST + 1)
-    if len(text) > MOST:
-        raise ValueError("this file is longer than 1 MiB")
-    if text.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        text = text.decode("utf-16").encode()
-    if b"\0" in text:
-        raise ValueError("this is no text: save it as UTF-8")
-    return text.removeprefix(codecs.BOM_UTF8)
-
-
 def read(folder: Path, name: str) -> list[Rule]:
     """Returns the rules of a file in a folder; none if it does not exist. Raises OSError or ValueError."""
     try:
-        return parse(folder, read_text(folder / name))
+        return parse(folder, text_file.read(folder / name).encode())
     except (FileNotFoundError, NotADirectoryError):
         return []
 

@@ -9,7 +9,7 @@ import re
 from collections.abc import Collection, Iterable
 from pathlib import Path, PurePosixPath
 
-from nexus._client import ignore, module, program
+from nexus._client import module, program, text_file
 from nexus._client.names import for_workers
 from nexus._client.requirements import Kind, Named, Requirements
 from nexus.errors import Invalid, NotFound
@@ -27,7 +27,7 @@ def _read(path: Path) -> Requirements:
     if os.path.exists(path) and not os.path.isfile(path):
         raise Invalid(f"{problem}: expected a requirements.txt or a pyproject.toml")
     try:
-        return Requirements(os.fsdecode(ignore.read_text(path)), path.suffix.lower() == ".toml")
+        return Requirements(os.fsdecode(text_file.read(path).encode()), path.suffix.lower() == ".toml")
     except OSError as error:
         raise NotFound(f"{problem}: {error.strerror}") from None
     except ValueError as error:

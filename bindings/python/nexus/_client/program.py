@@ -10,6 +10,7 @@ import os
 import re
 from pathlib import Path
 
+from nexus._client import text_file
 from nexus._system import is_executable
 from nexus.errors import Invalid
 
@@ -58,8 +59,8 @@ def find_interpreter(path: Path) -> list[str] | None:
         words = words or ["sh"]
     if not words:
         return None
-    if start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        raise Invalid(f"{path} is saved as UTF-16: save it as UTF-8")
+    if b"\0" in start[:4]:  # Python and shells read other encodings, too, but no wide characters
+        raise Invalid(f"{path}: {text_file.EXPECTED}")
     if words[0] in SHELLS and (has_return or has_mark):
         raise Invalid(
             f"{path} has {'Windows line ends (CR LF)' if has_return else 'a byte order mark'}, which a "
