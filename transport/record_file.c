@@ -39,8 +39,6 @@ int record_file_save (const record_t *kind, const char *path, const void *value,
 {
     buffer_t text = {.limit = SIZE_MAX_BYTES};
     record_to_yaml (kind, value, 0, &text);
-    if (text.size == 0)
-        buffer_append (&text, "{}\n", 3); /* all its fields hold their defaults */
     int rc = text.failed ? nexus_error_set (error, NEXUS_EXHAUSTED,
                                             "cannot write %s: it is too large", path)
                          : file_replace (path, text.data, text.size, 0600, error);

@@ -18,7 +18,9 @@ int file_write_record (const record_t *record, const void *value, const char *pa
 {
     buffer_t text = {0};
     record_to_yaml (record, value, RECORD_SHOW_SECRETS, &text);
-    int rc = file_write (path, text.data, text.size, error);
+    int rc = text.failed ? nexus_error_set (error, NEXUS_INVALID,
+                                            "cannot write %s: a name or a path is not UTF-8", path)
+                         : file_write (path, text.data, text.size, error);
     buffer_free (&text);
     return rc;
 }

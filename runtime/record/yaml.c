@@ -322,227 +322,171 @@ static bool is_word (const char *text)
     return true;
 }
 
-/*  Writes text in double quotes, on one line. Escapes what libyaml treats as a line break or
-    rejects. */
-static void quoted (const char *text, buffer_t *out)
+typedef struct {
+    yaml_emitter_t emitter;
+    yaml_event_t event;
+    unsigned flags;
+    buffer_t *out;
+} writer_t;
+
+static int append_output (void *out, unsigned char *text, size_t size)
 {
-    static const struct {
-        const char *bytes;
-        const char *escape;
-    } escapes[] = {
-        {"\"", "\\\""},
-        {"\\", "\\\\"},
-        {"\n", "\\n"},
-        {"\t", "\\t"},
-        {"\xe2\x80\xa8", "\\L"},
-        {"\xe2\x80\xa9", "\\P"},
-        {"\xef\xbb\xbf", "\\uFEFF"},
-        {"\xef\xbf\xbe", "\\uFFFE"},
-        {"\xef\xbf\xbf", "\\uFFFF"},
-    };
-    buffer_append (out, "\"", 1);
-    const char *plain = text;
-    for (const char *at = text; *at;) {
-        size_t skip = 0;
-        for (size_t i = 0; i < sizeof escapes / sizeof *escapes && skip == 0; i++) {
-            size_t length = strlen (escapes[i].bytes);
-            if (strncmp (at, escapes[i].bytes, length) == 0) {
-                buffer_append (out, plain, (size_t)(at - plain));
-                buffer_append (out, escapes[i].escape, strlen (escapes[i].escape));
-                skip = length;
-            }
-        }
-        at += skip ? skip : 1;
-        if (skip)
-            plain = at;
-    }
-    buffer_append (out, plain, strlen (plain));
-    buffer_append (out, "\"", 1);
+    buffer_append (out, text, size);
+    return 1;
 }
 
-static void put_text (const char *text, buffer_t *out)
+/*  Writes self->event. is_made: the result of the function that has initialized it. */
+static void emit (writer_t *self, int is_made)
 {
-    if (text && is_word (text))
-        buffer_append (out, text, strlen (text));
-    else
-        quoted (text ? text : "", out);
+    if (is_made && self->out->failed)
+        yaml_event_delete (&self->event);
+    else if (!is_made || !yaml_emitter_emit (&self->emitter, &self->event))
+        self->out->failed = true;
 }
 
-static void indent (size_t depth, buffer_t *out)
+static void put_scalar (writer_t *self, const char *text, yaml_scalar_style_t style)
 {
-    for (size_t i = 0; i < depth; i++)
-        buffer_append (out, "  ", 2);
+    emit (self, yaml_scalar_event_initialize (&self->event, NULL, NULL, (yaml_char_t *)text, -1,
+                                              true, true, style));
 }
 
-static void put_real (double value, buffer_t *out)
+static void put_plain (writer_t *self, const char *text)
 {
-    char text[40];
-    record_real_text (value, text, sizeof text);
-    buffer_append (out, text, strlen (text));
+    put_scalar (self, text, YAML_PLAIN_SCALAR_STYLE);
 }
 
-static void put_base64 (const record_bytes_t *bytes, buffer_t *out)
+static void put_text (writer_t *self, const char *text)
+{
+    text = text ? text : "";
+    put_scalar (self, text,
+                is_word (text) ? YAML_PLAIN_SCALAR_STYLE : YAML_DOUBLE_QUOTED_SCALAR_STYLE);
+}
+
+static void put_base64 (writer_t *self, const record_bytes_t *bytes)
 {
     size_t size = sodium_base64_encoded_len (bytes->size, sodium_base64_VARIANT_ORIGINAL);
-    buffer_append (out, "\"", 1);
-    uint8_t *room = buffer_reserve (out, size);
-    if (!room)
+    char *text = malloc (size);
+    if (text)
+        put_scalar (self,
+                    sodium_bin2base64 (text, size, bytes->data, bytes->size,
+                                       sodium_base64_VARIANT_ORIGINAL),
+                    YAML_DOUBLE_QUOTED_SCALAR_STYLE);
+    self->out->failed |= !text;
+    free (text);
+}
+
+static void begin_map (writer_t *self)
+{
+    emit (self, yaml_mapping_start_event_initialize (&self->event, NULL, NULL, true,
+                                                     YAML_BLOCK_MAPPING_STYLE));
+}
+
+static void put_fields (writer_t *self, const record_t *record, const void *value);
+
+static void put_list (writer_t *self, const record_field_t *field, const void *member)
+{
+    record_list_t list = record_list_load (member);
+    char number[24];
+    emit (self, yaml_sequence_start_event_initialize (&self->event, NULL, NULL, true,
+                                                      field->type == RECORD_TYPE_INTS
+                                                          ? YAML_FLOW_SEQUENCE_STYLE
+                                                          : YAML_BLOCK_SEQUENCE_STYLE));
+    for (size_t i = 0; i < list.count; i++)
+        if (field->type == RECORD_TYPE_RECORDS)
+            put_fields (self, field->record, (char *)list.items + i * field->record->size);
+        else if (field->type == RECORD_TYPE_STRINGS)
+            put_text (self, ((const char **)list.items)[i]);
+        else {
+            snprintf (number, sizeof number, "%" PRId64, ((const int64_t *)list.items)[i]);
+            put_plain (self, number);
+        }
+    emit (self, yaml_sequence_end_event_initialize (&self->event));
+}
+
+static void put_map (writer_t *self, const record_map_t *map, bool hidden)
+{
+    begin_map (self);
+    for (size_t i = 0; i < map->count; i++) {
+        put_text (self, map->items[i].key);
+        put_text (self, hidden ? RECORD_HIDDEN : map->items[i].value);
+    }
+    emit (self, yaml_mapping_end_event_initialize (&self->event));
+}
+
+static void put_value (writer_t *self, const record_field_t *field, const void *member)
+{
+    char text[2 * sizeof (record_key_t) + 1] = "";
+    bool hidden = (field->flags & RECORD_SECRET) && !(self->flags & RECORD_SHOW_SECRETS);
+    if (hidden && field->type != RECORD_TYPE_MAP) {
+        put_text (self, RECORD_HIDDEN);
         return;
-    sodium_bin2base64 ((char *)room, size, bytes->data, bytes->size,
-                       sodium_base64_VARIANT_ORIGINAL);
-    out->size += size - 1; /* without the NUL */
-    buffer_append (out, "\"", 1);
-}
-
-static void put_key (const record_key_t *key, buffer_t *out)
-{
-    char text[2 * sizeof key->bytes + 1];
-    sodium_bin2hex (text, sizeof text, key->bytes, sizeof key->bytes);
-    quoted (record_key_is_zero (key) ? "" : text, out);
-}
-
-static void put_scalar (const record_field_t *field, const void *member, buffer_t *out)
-{
+    }
     switch (field->type) {
     case RECORD_TYPE_BOOL:
-        buffer_printf (out, "%s", *(const bool *)member ? "true" : "false");
+        put_plain (self, *(const bool *)member ? "true" : "false");
         break;
     case RECORD_TYPE_INT:
     case RECORD_TYPE_UINT:
-        buffer_printf (out, "%s", record_integer_text (field, member).text);
+        put_plain (self, record_integer_text (field, member).text);
         break;
     case RECORD_TYPE_REAL:
-        put_real (*(const double *)member, out);
+        record_real_text (*(const double *)member, text, sizeof text);
+        put_plain (self, text);
         break;
     case RECORD_TYPE_ENUM:
-        put_text (record_choice_name (field->choices, *(const int *)member), out);
+        put_text (self, record_choice_name (field->choices, *(const int *)member));
         break;
     case RECORD_TYPE_BYTES:
-        put_base64 (member, out);
+        put_base64 (self, member);
         break;
     case RECORD_TYPE_KEY:
-        put_key (member, out);
+        if (!record_key_is_zero (member))
+            sodium_bin2hex (text, sizeof text, member, sizeof (record_key_t));
+        put_scalar (self, text, YAML_DOUBLE_QUOTED_SCALAR_STYLE);
         break;
-    default:
-        put_text (*(const char *const *)member, out);
-        break;
-    }
-}
-
-static void put_strings (const record_strings_t *strings, size_t depth, buffer_t *out)
-{
-    buffer_append (out, "\n", 1);
-    for (size_t i = 0; i < strings->count; i++) {
-        indent (depth + 1, out);
-        buffer_append (out, "- ", 2);
-        put_text (strings->items[i], out);
-        buffer_append (out, "\n", 1);
-    }
-}
-
-static void put_ints (const record_ints_t *ints, buffer_t *out)
-{
-    buffer_append (out, " [", 2);
-    for (size_t i = 0; i < ints->count; i++)
-        buffer_printf (out, "%s%" PRId64, i ? ", " : "", ints->items[i]);
-    buffer_append (out, "]\n", 2);
-}
-
-static void put_map (const record_map_t *map, bool hidden, size_t depth, buffer_t *out)
-{
-    /* YAML's simple keys have at most 1,024 characters, including escapes; "? " has no such
-       limit. */
-    enum { SIMPLE_KEY_MAX = 128 };
-    buffer_append (out, "\n", 1);
-    for (size_t i = 0; i < map->count; i++) {
-        bool simple = !map->items[i].key || strlen (map->items[i].key) <= SIMPLE_KEY_MAX;
-        indent (depth + 1, out);
-        if (!simple)
-            buffer_append (out, "? ", 2);
-        put_text (map->items[i].key, out);
-        if (!simple) {
-            buffer_append (out, "\n", 1);
-            indent (depth + 1, out);
-        }
-        buffer_append (out, ": ", 2);
-        put_text (hidden ? RECORD_HIDDEN : map->items[i].value, out);
-        buffer_append (out, "\n", 1);
-    }
-}
-
-static bool put_fields (const record_t *record, const void *value, unsigned flags, size_t depth,
-                        bool indented, buffer_t *out);
-
-static void put_records (const record_field_t *field, const void *member, unsigned flags,
-                         size_t depth, buffer_t *out)
-{
-    record_list_t list = record_list_load (member);
-    buffer_append (out, "\n", 1);
-    for (size_t i = 0; i < list.count; i++) {
-        indent (depth + 1, out);
-        buffer_append (out, "- ", 2);
-        if (!put_fields (field->record, (char *)list.items + i * field->record->size, flags,
-                         depth + 2, true, out))
-            buffer_append (out, "{}\n", 3);
-    }
-}
-
-/*  Writes everything after "name:". */
-static void put_value (const record_field_t *field, const void *member, unsigned flags,
-                       size_t depth, buffer_t *out)
-{
-    bool hidden = (field->flags & RECORD_SECRET) && !(flags & RECORD_SHOW_SECRETS);
-    if (hidden && field->type != RECORD_TYPE_MAP) {
-        buffer_printf (out, " \"" RECORD_HIDDEN "\"\n");
-        return;
-    }
-    switch (field->type) {
     case RECORD_TYPE_RECORD:
-        buffer_append (out, "\n", 1);
-        put_fields (field->record, member, flags, depth + 1, false, out);
-        break;
-    case RECORD_TYPE_STRINGS:
-        put_strings (member, depth, out);
-        break;
-    case RECORD_TYPE_INTS:
-        put_ints (member, out);
+        put_fields (self, field->record, member);
         break;
     case RECORD_TYPE_MAP:
-        put_map (member, hidden, depth, out);
+        put_map (self, member, hidden);
         break;
+    case RECORD_TYPE_STRINGS:
+    case RECORD_TYPE_INTS:
     case RECORD_TYPE_RECORDS:
-        put_records (field, member, flags, depth, out);
+        put_list (self, field, member);
         break;
     default:
-        buffer_append (out, " ", 1);
-        put_scalar (field, member, out);
-        buffer_append (out, "\n", 1);
+        put_text (self, *(const char *const *)member);
         break;
     }
 }
 
-/*  Writes the fields that do not have their default. Returns false if there are none. indented: the
-    first line is already indented, after the dash of a list. */
-static bool put_fields (const record_t *record, const void *value, unsigned flags, size_t depth,
-                        bool indented, buffer_t *out)
+/*  Writes the fields that do not have their default. */
+static void put_fields (writer_t *self, const record_t *record, const void *value)
 {
-    bool any = false;
+    begin_map (self);
     for (size_t i = 0; i < record->field_count; i++) {
         const record_field_t *field = &record->fields[i];
         const void *member = record_member (field, value);
         if (!(field->flags & RECORD_REQUIRED) && record_field_is_default (field, member))
             continue;
-        if (any || !indented)
-            indent (depth, out);
-        any = true;
-        buffer_printf (out, "%s:", field->name);
-        put_value (field, member, flags, depth, out);
+        put_plain (self, field->name);
+        put_value (self, field, member);
     }
-    return any;
+    emit (self, yaml_mapping_end_event_initialize (&self->event));
 }
 
 void record_to_yaml (const record_t *record, const void *value, unsigned flags, buffer_t *out)
 {
-    if (!put_fields (record, value, flags, 0, false, out))
-        buffer_append (out, "{}\n", 3);
+    writer_t self = {.flags = flags, .out = out};
+    out->failed |= !yaml_emitter_initialize (&self.emitter);
+    yaml_emitter_set_output (&self.emitter, append_output, out);
+    yaml_emitter_set_unicode (&self.emitter, true);
+    yaml_emitter_set_width (&self.emitter, -1); /* scripts read these files by lines */
+    emit (&self, yaml_stream_start_event_initialize (&self.event, YAML_UTF8_ENCODING));
+    emit (&self, yaml_document_start_event_initialize (&self.event, NULL, NULL, NULL, true));
+    put_fields (&self, record, value);
+    emit (&self, yaml_document_end_event_initialize (&self.event, true)); /* also flushes */
+    yaml_emitter_delete (&self.emitter);
+    out->size = out->failed ? 0 : out->size;
 }

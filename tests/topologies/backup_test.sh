@@ -48,7 +48,7 @@ key() { "$nexus" key "$dir/$1/node.key"; }
 m1_api=$(api m1) m2_api=$(api m2)
 peer() { printf '  - {name: %s, key: "%s", endpoint: "%s", api: "%s"}\n' "$1" "$(key "$1")" "$(link "$1")" "$2"; }
 for m in m1 m2; do
-    { sed '/^masters:/,/^[a-z]/{/^masters:/d;/^ /d}' "$dir/$m/master.yaml"
+    { sed '/^masters:/,/^[a-z]/{/^masters:/d;/^[ -]/d}' "$dir/$m/master.yaml"
       echo "masters:"; peer m1 "$m1_api"; [ $m = m1 ] || { peer m2 "$m2_api"; echo "join: true"; }; } >"$work/$m.yaml"
 done
 "$nexus" restore "$work/backup" --config "$work/m1.yaml" | grep -q 'm1 is restored' || fail "restore m1"

@@ -108,9 +108,9 @@ bad_address() { # WHAT IS SAID, SED COMMAND
 bad_address 'bind: expected tcp://ADDRESS:PORT' 's#^bind: .*#bind: "tcp://127.0.0.1:99999"#'
 bad_address 'bind: expected tcp://ADDRESS:PORT' 's#^bind: .*#bind: "tcp://127.0.0.1:254x02"#'
 bad_address 'bind: expected tcp://ADDRESS:PORT' 's#^bind: .*#bind: "tcp://localhost:25402"#'
-bad_address 'masters.0..endpoint: expected tcp://HOST:PORT' 's#^    endpoint: .*#    endpoint: "http://m1"#'
-bad_address 'masters.0..api: expected https://HOST:PORT' 's#^    api: .*#    api: "127.0.0.1:1"#'
-other='  - {name: m1, key: "'$(printf '%064d' 7)'", endpoint: "tcp://127.0.0.1:9"}'
+bad_address 'masters.0..endpoint: expected tcp://HOST:PORT' 's#^  endpoint: .*#  endpoint: "http://m1"#'
+bad_address 'masters.0..api: expected https://HOST:PORT' 's#^  api: .*#  api: "127.0.0.1:1"#'
+other='- {name: m1, key: "'$(printf '%064d' 7)'", endpoint: "tcp://127.0.0.1:9"}'
 bad_address "masters.1..name: masters.0. has the same name" "/^masters:/,/^root/s#^root#$other\nroot#"
 
 # The only master of a cluster loses its log. It must not create a new cluster.

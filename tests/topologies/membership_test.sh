@@ -32,8 +32,8 @@ bind: "${link[$name]}"
 join: true
 root: $dir/root.key
 masters:
-$(sed -n '/^  - name/,/^    api/p' "$dir/m1/master.yaml")
-  - {name: $name, key: "${key[$name]}", endpoint: "${link[$name]}", api: "${api[$name]}"}
+$(sed -n '/^- name/,/^  api/p' "$dir/m1/master.yaml")
+- {name: $name, key: "${key[$name]}", endpoint: "${link[$name]}", api: "${api[$name]}"}
 api: {port: ${api[$name]##*:}}
 log: {file: $dir/$name/node.log}
 YAML
@@ -53,10 +53,10 @@ slay() {
     while kill -0 "$1" 2>/dev/null; do sleep 0.02; done
 }
 know_all_apis() { # the client asks whoever is there
-    { echo "endpoints:"; for a in "$@"; do echo "  - $a"; done; grep -v '^endpoints\|^  -' "$dir/client.yaml"; } >"$work/client.yaml"
+    { echo "endpoints:"; for a in "$@"; do echo "  - $a"; done; grep -v '^endpoints\|^-' "$dir/client.yaml"; } >"$work/client.yaml"
     mv "$work/client.yaml" "$dir/client.yaml"
 }
-api1=$(sed -n 's/^    api: *//p' "$dir/m1/master.yaml" | tr -d '"')
+api1=$(sed -n 's/^  api: *//p' "$dir/m1/master.yaml" | tr -d '"')
 for m in m2 m3 m4 m5 m6; do machine $m; done
 know_all_apis "$api1" "${api[@]}"
 

@@ -40,7 +40,7 @@ expect 1 "" grep "^nexus: " pc.log
 start --cpu 0.25 --gpus all --labels "" --name other --site far --token "$("$nexus" worker token 2>/dev/null)"
 shows pc '"cpu": ?0.25, ?"memory": ?1073741824, ?"gpus": ?0'
 stop
-sed -e 's/cpu: 0.5/cpu: 0.25/; s/gpus: 2/gpus: 0/; /disk: ssd/d' edited | diff - pc/worker.yaml
+sed -e 's/cpu: 0.5/cpu: 0.25/; s/gpus: 2/gpus: 0/; /disk: ssd/d; s/^labels:$/& {}/' edited | diff - pc/worker.yaml
 for text in "changed resources.cpu, resources.gpus, labels in" "name other is not used" "site far is not used" "token is not used"; do
     expect 0 "$text" cat pc.log
 done

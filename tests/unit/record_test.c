@@ -1033,22 +1033,27 @@ static void test_yaml_form (void **state)
                                             "home:\n"
                                             "  x: 0.1\n"
                                             "command:\n"
-                                            "  - echo\n"
-                                            "  - \"a b\"\n"
-                                            "  - \"\"\n"
-                                            "  - \"true\"\n"
+                                            "- echo\n"
+                                            "- \"a b\"\n"
+                                            "- \"\"\n"
+                                            "- \"true\"\n"
                                             "shape: [1, -2]\n"
                                             "env:\n"
                                             "  A: \"***\"\n"
                                             "trail:\n"
-                                            "  - {}\n"
-                                            "  - x: 1\n"
-                                            "    label: there\n");
+                                            "- {}\n"
+                                            "- x: 1\n"
+                                            "  label: there\n");
     buffer_clear (&wire);
     point_t point;
     record_init (&point_record, &point);
     record_to_yaml (&point_record, &point, 0, &wire);
     assert_memory_equal (wire.data, "{}\n", 3);
+    point.label = "caf\xe9";
+    record_to_yaml (&point_record, &point, 0, &wire);
+    assert_true (wire.failed);
+    assert_int_equal (wire.size, 0);
+    buffer_clear (&wire);
 }
 
 static void test_documents_at_the_limit (void **state)

@@ -176,7 +176,10 @@ static int write_task_file (const launch_config_t *config, const task_order_t *o
                         .checkpoints_keep = order->spec.checkpoint.keep};
     buffer_t text = {0};
     record_to_yaml (&task_file_record, &file, RECORD_SHOW_SECRETS, &text);
-    int rc = create_for_task (config, dir, path, &text, error);
+    int rc = text.failed
+                 ? nexus_error_set (error, NEXUS_INVALID,
+                                    "cannot write the task file: a path is not UTF-8, or memory is short")
+                 : create_for_task (config, dir, path, &text, error);
     if (!rc && order->spec.diloco)
         rc = create_for_task (config, dir, arena_printf (arena, "%s" JOIN_FILE_ENDING, path),
                               &(buffer_t){0}, error);

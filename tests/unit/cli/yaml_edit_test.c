@@ -71,7 +71,7 @@ static void values_return_to_their_default (void **state)
 {
     (void)state;
     assert_true (edits (START "labels:\n  a: b\n  c: |\n    d\n# lane\nlane:\n  bind: none\n",
-                        START "labels:\n# lane\nlane:\n  bind: auto\n", "lane.bind, labels"));
+                        START "labels: {}\n# lane\nlane:\n  bind: auto\n", "lane.bind, labels"));
 }
 
 static void empty_and_flow_maps_become_blocks (void **state)

@@ -5,7 +5,7 @@ actors/chunks/worker/group_files.h."""
 
 from __future__ import annotations
 
-import json
+import ast
 import math
 import os
 import re
@@ -88,7 +88,7 @@ def checkpoint_folder() -> Path:
     lines = Path(os.environ["NEXUS_TASK_FILE"]).read_text(encoding="utf-8").split("\n")
     value = next(line.removeprefix(prefix) for line in lines if line.startswith(prefix))
     is_quoted = value.startswith('"')
-    return Path(json.loads(value) if is_quoted else value)
+    return Path(ast.literal_eval(value) if is_quoted else value)
 
 
 class _LoadedCheckpoint(NamedTuple):
