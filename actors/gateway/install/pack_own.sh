@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Packs an installation of Nexus with the libraries that it needs. It needs no compiler and no patchelf.
+# Packs an installation of Nexus with the libraries that it needs.
 # Arguments: FOLDER PROGRAM_DIR PYTHON_DIR VERSION. FOLDER gets the archive, and the file "glibc" with the oldest
 # version on which it runs. The same files give the same bytes.
 set -eu
@@ -30,16 +30,13 @@ copy_nexus() {
 }
 
 # glibc and the runtime of GCC belong to the system. The others get private names, or they and those of Python could
-# replace each other in a process. A new name is as long as the old one, so no other byte of a file moves.
+# replace each other in a process.
 copy_libraries() {
     ldd "$program" "$library" | sed -En 's/^\s*(\S+) => (\/.*) \(0x\w+\)$/\1 \2/p' | sort -u -k 1,1 |
         grep -vE '^lib(c|m|dl|rt|pthread|resolv|gcc_s|stdc\+\+|[a-z]+san)\.so' >"$folder/libraries" || return 0
     while read -r name path; do
         cp -L "$path" "$stage/$(echo "$name" | sed 's/^lib/nx_/')"
     done <"$folder/libraries"
-    chmod u+w "$stage"/*
-    names=$(sed -n 's/^lib\(\S*\) .*/\1/p' "$folder/libraries" | sed 's/[.+]/\\&/g' | paste -s -d '|')
-    [ -z "$names" ] || sed -E -i "s/lib($names)\\x00/nx_\\1\\x00/g" "$stage/nexus" "$stage"/*.so*
 }
 
 copy_licenses() {
@@ -49,13 +46,18 @@ copy_licenses() {
         done
 }
 
-# Turns DT_RUNPATH (29) of an ELF file into DT_RPATH (15), which also holds for the libraries of its libraries.
-inherit_path() {
-    headers=$(($(od -An -tu8 -j 32 -N 8 "$1"))) count=$(($(od -An -tu2 -j 56 -N 2 "$1")))
-    od -An -v -w56 -tu8 -j $headers -N $((56 * count)) "$1" | while read -r type offset _ _ size _; do
-        [ $((type & 0xffffffff)) = 2 ] || continue # PT_DYNAMIC
-        row=$(od -An -v -w16 -tu8 -j "$offset" -N "$size" "$1" | awk '$1 == 29 { print NR - 1 }')
-        [ -z "$row" ] || printf '\017' | dd of="$1" bs=1 seek=$((offset + 16 * row)) conv=notrunc status=none
+# Makes each file use the libraries beside it, under their private names.
+link_privately() {
+    renames=$(sed -n 's/^lib\(\S*\) .*/--replace-needed lib\1 nx_\1/p' "$folder/libraries")
+    [ -n "$renames" ] || return 0 # a portable wheel, or an installation that was packed before
+    command -v patchelf >/dev/null || fail "patchelf is missing: install it, for example with apt install patchelf"
+    chmod u+w "$stage"/*
+    for file in "$stage/nexus" "$stage"/*.so*; do
+        case $file in */nx_*) patchelf --set-soname "${file##*/}" "$file" ;; esac
+        # shellcheck disable=SC2086 # several words
+        patchelf $renames "$file"
+        # shellcheck disable=SC2016 # the linker expands it
+        patchelf --force-rpath --set-rpath '$ORIGIN' "$file"
     done
 }
 
@@ -65,7 +67,7 @@ trap 'rm -rf "$stage" "$folder/libraries" "$folder/part"' EXIT
 copy_nexus
 copy_libraries
 copy_licenses
-for file in "$stage/nexus" "$stage"/*.so*; do inherit_path "$file"; done
+link_privately
 "$stage/nexus" version >/dev/null || fail "the packed program does not run"
 grep -aohE 'GLIBC_2\.[0-9]+' "$stage/nexus" "$stage"/*.so* | sort -uV | tail -n 1 | cut -d _ -f 2 >"$folder/glibc"
 tar --create --use-compress-program 'gzip -n' --file "$folder/part" --sort=name --mtime=2020-01-01Z \
