@@ -2,6 +2,7 @@
 #include "actors/agent/torchrun_check.h"
 
 #include "transport/connect/host_port.h"
+#include "transport/connect/url.h"
 #include "transport/origin.h"
 
 #include <stdio.h>
@@ -48,19 +49,14 @@ static bool is_address (const char *host, const uint8_t address[16])
     return host_port_address (host, bytes) && !memcmp (bytes, address, sizeof (bytes));
 }
 
-static bool parse_address (const group_host_t *host, size_t i, host_port_t *ret_server)
-{
-    const char *text = strstr (host->addresses.items[i], "://");
-    return text && host_port_parse (text + 3, strlen (text + 3), ret_server);
-}
-
 /*  Returns true if a socket leads to this worker, and not to its lane or its door. */
 static bool leads_to (const tcp_socket_t *socket, const group_host_t *host, host_port_t *ret_server)
 {
     if (socket->remote_port < EPHEMERAL_PORT_MIN || socket->remote_port == host->door)
         return false;
     for (size_t i = 0; i < host->addresses.count; i++)
-        if (parse_address (host, i, ret_server) && is_address (ret_server->host, socket->remote))
+        if (url_parse_server (host->addresses.items[i], ret_server) &&
+            is_address (ret_server->host, socket->remote))
             return ret_server->port != socket->remote_port;
     return false;
 }
@@ -103,7 +99,8 @@ static bool has_several_machines (const group_view_t *view)
         for (size_t i = 0; i < host->addresses.count; i++) {
             host_port_t server;
             origin_t origin;
-            if (!parse_address (host, i, &server) || !origin_of_host (server.host, &origin) ||
+            if (!url_parse_server (host->addresses.items[i], &server) ||
+                !origin_of_host (server.host, &origin) ||
                 origin_is_private (&origin))
                 continue;
             for (size_t k = 0; k < before; k++)

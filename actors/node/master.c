@@ -6,9 +6,9 @@
 #include "actors/chunks/chunks.h"
 #include "actors/drills/drills.h"
 #include "actors/drills/participant.h"
-#include "actors/executor/logs/logs.h"
 #include "actors/election/election.h"
 #include "actors/election/log_reader.h"
+#include "actors/executor/logs/logs.h"
 #include "actors/gateway/api/gateway.h"
 #include "actors/gateway/grpc/server.h"
 #include "actors/gateway/http/server.h"
@@ -18,8 +18,8 @@
 #include "actors/node/own_archive.h"
 #include "actors/node/program_dir.h"
 #include "actors/protocol/catalog.h"
-#include "actors/protocol/messages/consensus.h"
 #include "actors/protocol/known_masters.h"
+#include "actors/protocol/messages/consensus.h"
 #include "actors/registry/prober.h"
 #include "actors/registry/registry.h"
 #include "actors/roots/keeper.h"
@@ -34,13 +34,14 @@
 #include "runtime/supervisor.h"
 #include "storage/raft_log_actor.h"
 #include "transport/connect/connector.h"
+#include "transport/connect/url.h"
 #include "transport/door/door.h"
+#include "transport/door/tunnel_host.h"
 #include "transport/listener.h"
 #include "transport/paths/probe.h"
 #include "transport/resolve.h"
 #include "transport/roots.h"
 #include "transport/secret_file.h"
-#include "transport/door/tunnel_host.h"
 #include "transport/zap.h"
 
 #include <stdlib.h>
@@ -334,12 +335,8 @@ static int know_masters (master_node_t *self, log_t *log, nexus_error_t *error)
     NULL. */
 static const char *host_of (master_node_t *self, const char *url)
 {
-    const char *host = url ? strstr (url, "://") : NULL;
-    if (!host)
-        return NULL;
-    host += 3;
-    size_t size = *host == '[' ? strcspn (++host, "]") : strcspn (host, ":/");
-    return size ? arena_strndup (&self->arena, host, size) : NULL;
+    host_port_t server;
+    return url_parse_server (url, &server) ? arena_strdup (&self->arena, server.host) : NULL;
 }
 
 /*  Returns the election timeout that is used until a leader has measured round-trip times. */

@@ -1,15 +1,14 @@
 #include "actors/paths/master_doors.h"
 
+#include "transport/connect/url.h"
+
 #include <stdio.h>
 
 enum { HTTPS_PORT = 443 };
 
-/*  Reads [SCHEME://]HOST[:PORT][/PATH]. */
 static bool parse (const char *url, host_port_t *ret_server)
 {
-    const char *scheme_end = url ? strstr (url, "://") : NULL;
-    const char *host = scheme_end ? scheme_end + 3 : url;
-    if (!host || !*host || !host_port_parse (host, strcspn (host, "/"), ret_server))
+    if (!url_parse_server (url, ret_server))
         return false;
     if (!ret_server->port)
         ret_server->port = HTTPS_PORT;

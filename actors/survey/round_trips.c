@@ -2,6 +2,7 @@
 #include "actors/survey/round_trips.h"
 
 #include "actors/protocol/rules/reach.h"
+#include "transport/connect/url.h"
 #include "transport/paths/probe.h"
 
 #include <stdio.h>
@@ -18,7 +19,7 @@ static uint64_t ask_probe (context_t *ctx, const worker_t *caller, probe_ask_t a
 static void test_master (context_t *ctx, route_tests_t *tests, const worker_t *caller,
                          const master_t *master)
 {
-    const char *host = strstr (master->api, "://");
+    const char *host = url_skip_scheme (master->api);
     char door[256];
     if (tests->failed && record_key_equal (&master->key, context_node (ctx))) {
         address_t to = address_remote (&caller->key, "paths", 0);
@@ -27,10 +28,10 @@ static void test_master (context_t *ctx, route_tests_t *tests, const worker_t *c
             context_request (ctx, &to, &paths_get_record, &(paths_get_t){"-"}, ANSWER_MS);
         return;
     }
-    snprintf (door, sizeof (door), "tcp%s", host ? host : "");
+    snprintf (door, sizeof (door), "tcp://%s", host);
     const char *endpoints[] = {master->endpoint, door};
     tests->request =
-        ask_probe (ctx, caller, (probe_ask_t){master->key, {endpoints, host ? 2 : 1}, TEST_MS});
+        ask_probe (ctx, caller, (probe_ask_t){master->key, {endpoints, *host ? 2 : 1}, TEST_MS});
 }
 
 static void test_site (context_t *ctx, route_tests_t *tests, const worker_t *caller,

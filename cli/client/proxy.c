@@ -1,17 +1,23 @@
 /*  proxy - makes libcurl follow the rules of transport/connect/proxy.h, and explains a proxy's failures */
 #include "cli/client/proxy.h"
 
+#include <stdlib.h>
 #include <string.h>
 
+/*  The host is empty if the URL is malformed. */
 static host_port_t find_server (const char *url)
 {
     host_port_t server = {.port = 0};
-    const char *scheme_end = strstr (url, "://"), *start = scheme_end ? scheme_end + 3 : url;
-    size_t size = strcspn (start, "/?#");
-    const char *at = memrchr (start, '@', size), *host = at ? at + 1 : start;
-    host_port_parse (host, (size_t)(start + size - host), &server);
-    if (!server.port)
-        server.port = 443;
+    char *host = nullptr, *port = nullptr;
+    CURLU *parsed = curl_url ();
+    if (parsed && !curl_url_set (parsed, CURLUPART_URL, url, CURLU_DEFAULT_SCHEME) &&
+        !curl_url_get (parsed, CURLUPART_HOST, &host, 0) &&
+        !curl_url_get (parsed, CURLUPART_PORT, &port, CURLU_DEFAULT_PORT) &&
+        host_port_parse (host, strlen (host), &server))
+        server.port = (uint16_t)strtoul (port, nullptr, 10);
+    curl_free (host);
+    curl_free (port);
+    curl_url_cleanup (parsed);
     return server;
 }
 

@@ -1,5 +1,7 @@
 #include "transport/dial/failures.h"
 
+#include "transport/connect/url.h"
+
 #include <ctype.h>
 #include <stdio.h>
 
@@ -69,7 +71,7 @@ const char *failures_text (const failures_t *self, char *text, size_t size)
         const way_name_t *way = &failure->way;
         if (way->kind == WAY_DETOUR) /* the directory knows more about it */
             continue;
-        const char *place = strstr (*way->address ? way->address : way->endpoint, "://") + 3;
+        const char *place = url_skip_scheme (*way->address ? way->address : way->endpoint);
         used += (size_t)snprintf (text + used, size - used, "%s%s%s: %s", used ? "; " : "", place,
                                   manners[way->kind], failure->reason);
     }

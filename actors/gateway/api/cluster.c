@@ -2,6 +2,7 @@
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/users.h"
 #include "nexus_version.h"
+#include "transport/connect/url.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -60,11 +61,12 @@ static int sum_resources (call_t *call, cluster_status_t *status)
 /*  Returns the address of the gRPC API: the host of the HTTPS API with another port. */
 static const char *grpc_address (call_t *call, const master_state_t *state)
 {
-    const char *host = strstr (state->master.api, "://"), *port = strrchr (state->master.api, ':');
-    if (!host || port <= host || !state->state.grpc_port)
+    host_port_t api;
+    char text[HOST_PORT_TEXT_SIZE];
+    if (!state->state.grpc_port || !url_parse_server (state->master.api, &api))
         return "";
-    return arena_printf (&call->arena, "%.*s:%" PRIu64, (int)(port - host - 3), host + 3,
-                         state->state.grpc_port);
+    return arena_strdup (&call->arena,
+                         host_port_text (api.host, (uint16_t)state->state.grpc_port, text));
 }
 
 static master_status_t describe_master (call_t *call, const master_state_t *state)

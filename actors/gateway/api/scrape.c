@@ -4,6 +4,7 @@
     their metrics from a master, which asks the worker over the connection that the worker has
     opened. */
 #include "actors/gateway/api/handlers.h"
+#include "transport/connect/url.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -35,7 +36,7 @@ int api_read_worker_metrics (call_t *call)
 static void add_target (json_t *targets, const char *api, const char *path, const char *role,
                         const char *name, const char *site)
 {
-    const char *address = strstr (api, "://") ? strstr (api, "://") + 3 : "";
+    const char *address = url_skip_scheme (api);
     if (*address)
         json_array_append_new (targets, json_pack ("{s:[s],s:{s:s,s:s,s:s,s:s*}}", "targets",
                                                    address, "labels", "__metrics_path__", path,

@@ -1,6 +1,7 @@
 /*  site_hints - suggests a site to a worker that joins without one */
 #include "actors/gateway/api/site_hints.h"
 
+#include "transport/connect/url.h"
 #include "transport/origin.h"
 #include "transport/resolve.h"
 
@@ -70,8 +71,8 @@ static void add_worker (site_hint_t *hint, size_t room, const worker_t *worker, 
 
 static void add_master (site_hint_t *hint, const master_t *master, arena_t *arena)
 {
-    const char *host = strstr (master->api, "://");
-    const char *door = host ? arena_printf (arena, "tcp%s", host) : NULL;
+    const char *host = url_skip_scheme (master->api);
+    const char *door = *host ? arena_printf (arena, "tcp://%s", host) : NULL;
     const char *site = *master->site ? master->site : "default";
     if (!door || !add_neighbour (hint, site, door, arena))
         add_neighbour (hint, site, master->endpoint, arena);
