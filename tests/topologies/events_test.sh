@@ -14,8 +14,9 @@ for line in "worker w1 +joined" "job one-1 +queued" "job one-1 +running +every r
     grep -qE "$line" "$work/events" || fail "no line \"$line\" in $(cat "$work/events")"
 done
 
-# All masters give the same events. `next` also passes those of the topic scaling, which come at any time.
-read_events() { "$nexus" api read-events "$@" | sed -E 's/"next": ?[0-9]+//'; }
+# All masters give the same events. Those of the topic scaling come at any time, and `next` passes them.
+topics=job,rank,worker,master
+read_events() { "$nexus" api read-events --topic $topics "$@" | sed -E 's/"next": ?[0-9]+//'; }
 first=$(read_events)
 for endpoint in $(sed -n 's/^ *- *//p;s/^endpoints: *\[\(.*\)\]/\1/p' "$dir/client.yaml" | tr -d ' "' | tr ',' ' '); do
     [ "$(read_events --endpoint "$endpoint")" = "$first" ] || fail "master $endpoint has other events"
@@ -23,7 +24,7 @@ done
 
 # A client that continues after each answer gets every event once.
 next=0 count=0
-while page=$("$nexus" api read-events --after "$next" --limit 1) && [ "$(grep -c '"index"' <<<"$page")" -gt 0 ]; do
+while page=$("$nexus" api read-events --topic $topics --after "$next" --limit 1) && [ "$(grep -c '"index"' <<<"$page")" -gt 0 ]; do
     count=$((count + $(grep -c '"index"' <<<"$page")))
     next=$(field next <<<"$page")
 done

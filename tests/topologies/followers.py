@@ -19,7 +19,7 @@ def read(master, last):
     """Yields events: each one's id, and the lines of its data."""
     headers = {"Authorization": "Bearer " + token, "Accept": "text/event-stream", "Last-Event-ID": last}
     connection = http.client.HTTPSConnection(master, context=context, timeout=25)
-    connection.request("GET", "/api/v1/events", headers=headers)
+    connection.request("GET", "/api/v1/events?topic=job,rank,worker,master", headers=headers)
     data = []
     for line in connection.getresponse():
         if line.startswith(b"data: "):

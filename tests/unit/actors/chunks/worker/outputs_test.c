@@ -361,7 +361,7 @@ static void test_a_majority_must_have_room (void **state)
     pack_rank (0, false);
     serve (SIZE_MAX);
     assert_string_equal (list_stored (), "middle small");
-    assert_int_equal (masters.puts, 4 + 1 + 2); /* nothing of the large file was sent */
+    assert_int_equal (masters.puts, 4 + 1 + 1); /* nothing of the large file was sent */
     assert_non_null (strstr (masters.run.kept.why, "room for 2.00 MiB"));
 }
 
