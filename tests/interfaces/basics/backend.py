@@ -20,6 +20,14 @@ else:
 model = torch.nn.parallel.DistributedDataParallel(torch.nn.Linear(1, 1, bias=False))
 model(torch.tensor([[2.0 * rank + 1]])).sum().backward()
 dist.barrier()
-print("sum", total.item(), "gathered", torch.cat(parts).tolist(), "received", message.item(),
-      "gradient", model.module.weight.grad.item())
+print(
+    "sum",
+    total.item(),
+    "gathered",
+    torch.cat(parts).tolist(),
+    "received",
+    message.item(),
+    "gradient",
+    model.module.weight.grad.item(),
+)
 dist.destroy_process_group()

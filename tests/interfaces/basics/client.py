@@ -8,15 +8,26 @@ from nexus import AsyncClient, Client, Job, JobFailed
 
 Path("write.py").write_text("import os; print('rank', os.environ['NEXUS_RANK']); open('model.txt', 'w').write('42')")
 with Client() as cluster:
-    job = cluster.submit(Job("write", ["python3", "write.py"], ranks=2, cpu=0.1, memory="256MiB",
-                             files=["write.py"], outputs=["model.txt"]))
+    job = cluster.submit(
+        Job(
+            "write",
+            ["python3", "write.py"],
+            ranks=2,
+            cpu=0.1,
+            memory="256MiB",
+            files=["write.py"],
+            outputs=["model.txt"],
+        )
+    )
     print(*(line.strip() for line in job.logs(rank=1, follow=True)))
     job.wait(timeout=300)
     print("fetched", *(Path(path).read_text() for path in job.fetch("results")))
     print(job.detail().job.phase, *(one.worker.name for one in cluster.list_workers().workers))
 
     try:
-        cluster.submit({"name": "fail", "command": ["false"], "resources": {"cpu": 0.1}, "restart": {"attempts": 0}}).wait()
+        cluster.submit(
+            {"name": "fail", "command": ["false"], "resources": {"cpu": 0.1}, "restart": {"attempts": 0}}
+        ).wait()
     except JobFailed as error:
         print("failed on rank", error.rank)
 

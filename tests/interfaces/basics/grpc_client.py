@@ -1,6 +1,6 @@
 """Runs a job over gRPC, with the code that protoc makes from nexus.proto.
 
-    grpc_client.py ADDRESS AUTHORITY TOKEN
+grpc_client.py ADDRESS AUTHORITY TOKEN
 """
 
 import sys
@@ -15,8 +15,12 @@ channel = grpc.secure_channel(address, grpc.ssl_channel_credentials(Path(authori
 cluster = nexus_pb2_grpc.NexusStub(channel)
 caller = [("authorization", f"Bearer {token}")]
 
-spec = nexus_pb2.JobSpec(name="remote", command=["sh", "-c", "echo hello over $HOW"], env={"HOW": "gRPC"},
-                         resources=nexus_pb2.Resources(cpu=0.25))
+spec = nexus_pb2.JobSpec(
+    name="remote",
+    command=["sh", "-c", "echo hello over $HOW"],
+    env={"HOW": "gRPC"},
+    resources=nexus_pb2.Resources(cpu=0.25),
+)
 job = cluster.SubmitJob(spec, metadata=caller)
 lines = b"".join(part.text for part in cluster.FollowJobLines(nexus_pb2.LinesQuery(job_id=job.id), metadata=caller))
 print(lines.decode().split(" ", 2)[2], end="")

@@ -23,5 +23,13 @@ with run:
             run.state["steps"] += 1
             run.step()
 if run.process == 0:
-    print("processes", run.processes, "steps", run.state["steps"], "progress", run.progress,
-          "weights", *(f"{weight:.1f}" for weight in model.module.weight[0].tolist()))
+    print(
+        "processes",
+        run.processes,
+        "steps",
+        run.state["steps"],
+        "progress",
+        run.progress,
+        "weights",
+        *(f"{weight:.1f}" for weight in model.module.weight[0].tolist()),
+    )

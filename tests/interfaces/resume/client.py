@@ -10,8 +10,8 @@ import nexus
 
 def read_weight(path):
     data = Path(path).read_bytes()
-    size, = struct.unpack_from("<Q", data)
-    tensor = json.loads(data[8:8 + size])["weight"]
+    (size,) = struct.unpack_from("<Q", data)
+    tensor = json.loads(data[8 : 8 + size])["weight"]
     assert tensor["dtype"] == "F32" and tensor["shape"] == [1, 1], tensor
     return struct.unpack_from("<f", data, 8 + size + tensor["data_offsets"][0])[0]
 
@@ -19,7 +19,10 @@ def read_weight(path):
 with nexus.Client() as cluster:
     stopped = cluster.job(sys.argv[1])
     saved = stopped.model("stopped.safetensors")
-    print("the weight is the progress", read_weight("stopped.safetensors") == saved.progress == stopped.models()[-1].progress > 3)
+    print(
+        "the weight is the progress",
+        read_weight("stopped.safetensors") == saved.progress == stopped.models()[-1].progress > 3,
+    )
 
     resumed = cluster.resume(stopped.id, at=saved.progress, env={"PAUSE": "0"})
     resumed.wait(timeout=300)
