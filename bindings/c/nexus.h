@@ -90,8 +90,8 @@
 
     RELEASES
 
-    A compiled program works with every later libnexus.so.0. Structs keep their size and layout, and
-    enums keep their values. A function that needs more arguments gets another name.
+    A compiled program works with the next release of libnexus.so.0, unless the changelog says otherwise.
+    So structs keep their size and layout, and enums keep their values.
 */
 #ifndef NEXUS_H
 #define NEXUS_H
