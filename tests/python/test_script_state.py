@@ -9,6 +9,7 @@ import random
 import re
 import sys
 import time
+import weakref
 from collections import Counter, defaultdict, deque
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -173,6 +174,35 @@ def test_what_cannot_be_kept_is_named_when_it_is_saved(restart, caplog, monkeypa
 
     first, second = restart(script)
     assert first == second != []
+
+
+def test_an_object_of_an_unknown_class_is_left_alone(restart, tmp_path):
+    """A file stands for ``torch.cuda.Stream``: its class is written in C, and allows weak references."""
+    touched = []
+
+    class Lazy:
+        __slots__ = ()
+
+        def __getattribute__(self, name):
+            touched.append(name)
+            raise AttributeError(name)
+
+    def script(_, trains, begin, there):
+        lazy, dead, steps = Lazy(), weakref.proxy(Stopper()), 0
+        holders = [Lazy(), {"proxy": weakref.proxy(Stopper())}, {"lazy": Lazy()}]
+        file = (tmp_path / "log").open("w")
+        references = sys.getrefcount(file), weakref.getweakrefcount(file)
+        begin()
+        assert (sys.getrefcount(file), weakref.getweakrefcount(file)) == references
+        if trains:
+            steps += 1
+            holders.append(Lazy())
+        there()
+        assert weakref.getweakrefcount(file) == 0 and lazy is not dead
+        file.close()
+        return steps
+
+    assert restart(script) == (1, 1) and not touched
 
 
 @pytest.mark.parametrize("name", [name for name in ("frozenset", "frozendict") if hasattr(builtins, name)])

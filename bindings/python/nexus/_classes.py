@@ -6,10 +6,17 @@ not count, because libraries move their classes between releases.
 
 from __future__ import annotations
 
+from typing import Any
+
 
 def find_package(kind: type) -> str:
     """Returns the top-level package that defines a class."""
     return str(getattr(kind, "__module__", "")).partition(".")[0]
+
+
+def is_a(value: Any, kinds: type | tuple[type, ...]) -> bool:
+    """Works like ``isinstance``, but runs no code of the value: a lazy proxy would make its target, a dead one raise."""
+    return issubclass(type(value), kinds)
 
 
 def is_class(kind: type, *names: str) -> bool:

@@ -6,7 +6,7 @@ import zlib
 from collections.abc import Callable
 
 from nexus.torch.auto.objects import ScriptObjects
-from nexus.torch.auto.probe import refer_to
+from nexus.torch.auto.probe import remember
 from nexus.torch.core.rank import activity
 
 
@@ -20,7 +20,7 @@ class BatchChecksum:
 
     def __init__(self, objects: ScriptObjects):
         self._objects = objects
-        self._first: dict[str, tuple[Callable[[], object], bytes]] = {}
+        self._first: dict[str, tuple[Callable[[object], bool], bytes]] = {}
         self._steps = 0
         self.value = 0
         self.first_value = 0
@@ -36,9 +36,9 @@ class BatchChecksum:
         first, self._first = self._first, {}
         for key, value, probe in self._objects.probe_all():
             if self._steps == 1:
-                self._first[key] = refer_to(value), probe.samples
+                self._first[key] = remember(value), probe.samples
             elif key in first and probe.samples:
-                get_former, former_samples = first[key]
-                if get_former() is not value and probe.samples != former_samples:
+                is_former, former_samples = first[key]
+                if not is_former(value) and probe.samples != former_samples:
                     self.value = zlib.crc32(probe.samples, self.value)
                     self.first_value = zlib.crc32(former_samples, self.first_value)

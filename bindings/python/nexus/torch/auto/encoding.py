@@ -14,6 +14,7 @@ from typing import Any
 
 import torch
 
+from nexus._classes import is_a
 from nexus.torch.auto import process
 from nexus.torch.auto.probe import CONTAINERS, belongs_to_script, checksum_text, is_numpy, is_plain_object
 from nexus.torch.core.state import loading
@@ -84,7 +85,7 @@ class Encoder:
             return self._encode_array(value)
         if methods := find_generator_methods(value):
             state = _replace_arrays(methods.get_state(value))
-            return "generator", bytes(state) if isinstance(value, torch.Generator) else state
+            return "generator", bytes(state) if is_a(value, torch.Generator) else state
         self._ancestors.add(id(value))
         encoded = self._encode_holder(value)
         self._ancestors.remove(id(value))
@@ -120,20 +121,20 @@ class Encoder:
         """Encodes a container or a plain object. Its ``id`` tells which of the results are one object."""
         cls = type(value)
         class_name = cls.__module__, cls.__qualname__
-        if isinstance(value, torch.nn.Module):
+        if is_a(value, torch.nn.Module):
             return "module", self.encode(dict(value.state_dict()))
-        if isinstance(value, dict):
+        if is_a(value, dict):
             contents: Any = [(self.encode(key), self.encode(item)) for key, item in value.items()]
             detail = getattr(getattr(value, "default_factory", None), "__name__", None)
             return "dict", contents, class_name, id(value), self._is_initial(value), detail
-        if isinstance(value, CONTAINERS):
+        if is_a(value, CONTAINERS):
             self._count(len(value))
             contents = list(map(self.encode, value))
             return "items", contents, class_name, id(value), self._is_initial(value), getattr(value, "maxlen", None)
         if is_plain_object(value):
             contents = {name: self.encode(item) for name, item in vars(value).items()}
             return "object", contents, class_name, id(value), self._is_initial(value), None
-        if callable(value) or isinstance(value, (torch.device, torch.dtype)):
+        if callable(value) or is_a(value, (torch.device, torch.dtype)):
             return LEFT_OUT  # It has no state.
         return self._leave_out()
 
@@ -148,7 +149,7 @@ def pair_lists(present: Any, encoded: Any) -> Iterator[tuple[Any, list[Any]]]:
     tag, contents, *_ = encoded if isinstance(encoded, tuple) and len(encoded) > 1 else (None, None)
     if tag == "items" and type(present) in (list, deque):
         yield present, contents
-    elif (tag == "dict" and isinstance(present, dict)) or (tag == "object" and is_plain_object(present)):
+    elif (tag == "dict" and is_a(present, dict)) or (tag == "object" and is_plain_object(present)):
         holder, pairs = (present, contents) if tag == "dict" else (vars(present), contents.items())
         for key, item in pairs:
             if type(key) is str:
@@ -197,7 +198,7 @@ class Decoder:
             return self._decode_tensor(present, *details)
         if tag == "array":
             return self._decode_array(present, *details)
-        if tag == "module" and isinstance(present, torch.nn.Module):
+        if tag == "module" and is_a(present, torch.nn.Module):
             loading.load_into(present, self.decode(details[0], dict(present.state_dict())))
         elif tag == "generator" and (methods := find_generator_methods(present)):
             methods.set_state(present, list(details[0]) if isinstance(details[0], bytes) else details[0])
@@ -206,7 +207,7 @@ class Decoder:
         return present
 
     def _decode_tensor(self, present: Any, tensor: torch.Tensor, device_type: str, is_initial: bool) -> torch.Tensor:
-        is_tensor = isinstance(present, torch.Tensor)
+        is_tensor = is_a(present, torch.Tensor)
         is_writable = is_initial and is_tensor and not present.is_inference()
         if is_writable and (present.shape, present.dtype) == (tensor.shape, tensor.dtype):
             return loading.copy(present, tensor)
@@ -220,7 +221,7 @@ class Decoder:
         return present
 
     def _decode_dict(self, pairs: Any, present: Any, cls: Any, target: Any, factory: str | None) -> Any:
-        former = present if isinstance(present, dict) else {}
+        former = present if is_a(present, dict) else {}
         keys = [self.decode(key, None) for key, _ in pairs]
         items = [self.decode(item, former.get(key)) for key, (_, item) in zip(keys, pairs)]
         if target is None:
@@ -234,7 +235,7 @@ class Decoder:
         return target
 
     def _decode_items(self, contents: Any, present: Any, cls: Any, target: Any, maxlen: int | None) -> Any:
-        former = dict(enumerate(present)) if isinstance(present, CONTAINERS) else {}
+        former = dict(enumerate(present)) if is_a(present, CONTAINERS) else {}
         items = [self.decode(item, former.get(index)) for index, item in enumerate(contents)]
         if issubclass(cls, tuple):
             return cls(items) if cls in (tuple, torch.Size) else tuple.__new__(cls, items)

@@ -5,7 +5,6 @@ What the training has changed comes back. What belongs to a single batch does no
 
 from __future__ import annotations
 
-import builtins
 import itertools
 import os
 from collections import Counter
@@ -19,7 +18,7 @@ from torch.utils.data import DataLoader
 from nexus.torch.auto import frames, process
 from nexus.torch.auto.best_files import BestFiles
 from nexus.torch.auto.encoding import LEFT_OUT, Decoder, Encoder, UnusableError, reseed
-from nexus.torch.auto.probe import CONTAINERS, PARTS_MAX, ValueProbe, identify, is_numpy, refer_to, walk
+from nexus.torch.auto.probe import CONTAINERS, FROZEN, PARTS_MAX, ValueProbe, identify, is_numpy, remember, walk
 from nexus.torch.auto.scopes import Scopes, is_nested, list_variables, strip_scope
 from nexus.torch.core.state import SavedObjects
 from nexus.torch.core.state.named_state import PLAIN_TYPES
@@ -31,13 +30,12 @@ BYTES_MAX = 16 << 20
 COPIES_MAX = 8
 _SAVED_PARTS_MAX = 100 * PARTS_MAX
 _MODULE_ATTRIBUTES = frozenset(vars(torch.nn.Module()))
-_FROZEN = (frozenset, getattr(builtins, "frozendict", frozenset))  # Python 3.15 has frozendict.
 
 
 class _Initial(NamedTuple):
     """A variable before the training."""
 
-    get_value: Callable[[], Any]
+    is_value: Callable[[Any], bool]
     probe: ValueProbe
 
 
@@ -51,7 +49,7 @@ class _Changed(NamedTuple):
 
 def _holds_only_state(value: Any) -> bool:
     """Files, iterators and other objects that Nexus cannot look into are not reported: most belong to a process."""
-    return issubclass(type(value), (*CONTAINERS, *_FROZEN, torch.Tensor, itertools.count)) or is_numpy(value)
+    return issubclass(type(value), (*CONTAINERS, *FROZEN, torch.Tensor, itertools.count)) or is_numpy(value)
 
 
 def read_rank() -> int:
@@ -122,7 +120,7 @@ class ScriptObjects:
         """Records the variables before the training. In a step, they include those of its batch."""
         saved_ids = self._find_saved_ids()
         self._scopes.open_values(lambda value: identify(value) in saved_ids or self._is_found(value))
-        self._initial = {key: _Initial(refer_to(value), probe) for key, value, probe in self.probe_all()}
+        self._initial = {key: _Initial(remember(value), probe) for key, value, probe in self.probe_all()}
         self._is_in_step = is_in_step
         self.files.begin()
 
@@ -142,7 +140,7 @@ class ScriptObjects:
 
     def _encode(self, value: Any, initial: _Initial | None, saved_ids: set[int], bytes_max: int) -> tuple[Any, Encoder]:
         def is_initial(part: Any) -> bool:
-            return initial is not None and initial.probe.parts.get(id(part), initial.get_value)() is part
+            return initial is not None and initial.probe.parts.get(id(part), initial.is_value)(part)
 
         encoder = Encoder(lambda part: identify(part) in saved_ids or self._is_found(part), is_initial, bytes_max)
         return encoder.encode(value), encoder
@@ -155,11 +153,11 @@ class ScriptObjects:
             if initial is None:
                 changed.append(_Changed(key, value, is_declared=False))
                 continue
-            is_same = initial.get_value() is value and (value is not None or self.was_none(key))
+            is_same = initial.is_value(value) and (value is not None or self.was_none(key))
             if is_scope or (is_same and not initial.probe.differs(ValueProbe(value, saved_ids))):
                 continue
             if not is_same:  # The former value must not stay alive.
-                self._initial[key] = initial._replace(get_value=lambda: None)
+                self._initial[key] = initial._replace(is_value=remember(None))
             is_of_loop = strip_scope(key) in loop_variables and not is_nested(key)
             is_of_step = self._is_in_step and not is_same and not self.was_none(key)
             changed.append(_Changed(key, value, is_declared=not (is_of_loop or is_of_step)))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import builtins
 import itertools
 import sys
 import types
@@ -18,12 +19,14 @@ from typing import Any
 import torch
 from torch.utils.data import DataLoader, Dataset, Sampler
 
+from nexus._classes import is_a
 from nexus.torch.auto import frames
 from nexus.torch.core.model import sample_weights
 from nexus.torch.core.state import is_stateful
 from nexus.torch.core.state.named_state import PLAIN_TYPES, find_generator_methods
 
 CONTAINERS = (dict, list, tuple, set, deque)
+FROZEN = (frozenset, getattr(builtins, "frozendict", frozenset))  # Python 3.15 has frozendict.
 NAMESPACES = (types.SimpleNamespace, argparse.Namespace)
 #: These are the model and the data, which have their own ways back, or they are constants.
 _CLOSED_CLASSES = (torch.Tensor, torch.nn.Module, torch.optim.Optimizer, DataLoader, Dataset, Sampler, Enum)
@@ -123,7 +126,7 @@ def walk(value: Any, skipped_ids: set[int]) -> Iterator[Any]:
 
 def count_writes(value: Any) -> int:
     """Returns how often a tensor was changed in place. Other values and inference tensors have no such count: 0."""
-    if isinstance(value, torch.Tensor) and not value.is_inference():
+    if is_a(value, torch.Tensor) and not value.is_inference():
         return value._version
     return 0
 
@@ -151,12 +154,32 @@ def sample_tensors(tensors: Iterable[torch.Tensor]) -> bytes:
     return bytes(sample_weights(usable[:: len(usable) // _SAMPLED_TENSORS_MAX + 1]).numpy().tobytes())
 
 
+def _is_known(value: Any) -> bool:
+    is_data = is_a(value, (*PLAIN_TYPES, *CONTAINERS, *FROZEN, torch.Tensor)) or is_numpy(value)
+    return is_data or type(value) in NAMESPACES or _is_pure_python(type(value))
+
+
 def refer_to(value: Any) -> Callable[[], Any]:
-    """Returns a weak reference. A value that allows none, as a list does not, is kept alive."""
+    """Returns a weak reference to data or to a plain object. Data that allows none, such as a list, is kept alive."""
+    assert _is_known(value)
     try:
         return weakref.ref(value)
     except TypeError:
         return lambda: value
+
+
+def remember(value: Any) -> Callable[[Any], bool]:
+    """Returns a function that tells whether its argument is this object.
+
+    An object of an unknown class gets no reference at all, so a later one at its address passes for it. A strong
+    reference would keep a file open. A weak one dangles if the class is written in C and forgets to clear it, as
+    ``torch.cuda.Stream`` does in some versions.
+    """
+    if _is_known(value):
+        get_value = refer_to(value)
+        return lambda other: get_value() is other
+    address, cls = id(value), type(value)
+    return lambda other: id(other) == address and type(other) is cls
 
 
 class ValueProbe:
@@ -165,19 +188,19 @@ class ValueProbe:
     Attributes:
         samples: Some elements of its tensors.
         checksum: Of its content. It is the same in each process.
-        parts: Weak references to its tensors and plain objects, by their ``id``.
+        parts: Functions that recognize its tensors and plain objects, by their ``id``.
     """
 
     def __init__(self, value: Any, skipped_ids: set[int]):
         """Summarizes a value, without the objects for which ``identify`` gives one of ``skipped_ids``."""
         self.samples = b""
         self.checksum = 0
-        self.parts: dict[int, Callable[[], Any]] = {}
+        self.parts: dict[int, Callable[[Any], bool]] = {}
         self._writes: list[tuple[int, int]] = []
         with suppress(Exception):  # A script may have any object, and another thread may change it.
             parts = list(itertools.islice(walk(value, skipped_ids), PARTS_MAX))
             tensors = [part for part in parts if issubclass(type(part), torch.Tensor)]
-            self.parts = {id(part): refer_to(part) for part in (*tensors, *filter(is_plain_object, parts))}
+            self.parts = {id(part): remember(part) for part in (*tensors, *filter(is_plain_object, parts))}
             self._writes = [(identify(tensor), count_writes(tensor)) for tensor in tensors]
             self.checksum = checksum_text(list(map(summarize, parts)))
             self.samples = sample_tensors(tensor for tensor in tensors if tensor.grad_fn is None)

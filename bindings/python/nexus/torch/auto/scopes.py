@@ -12,6 +12,7 @@ from typing import Any
 
 import torch
 
+from nexus._classes import is_a
 from nexus.torch.auto import frames
 from nexus.torch.auto.probe import is_plain_object, refer_to
 
@@ -44,7 +45,7 @@ def _open(value: Any) -> Any:
     if not isinstance(value, dict):
         return vars(value)
     has_names = 0 < len(value) <= _DICT_ITEMS_MAX and all(type(key) is str and ":" not in key for key in value)
-    has_weights = has_names and any(isinstance(item, torch.Tensor) and item.dim() for item in value.values())
+    has_weights = has_names and any(is_a(item, torch.Tensor) and item.dim() for item in value.values())
     return value if has_names and not has_weights else None
 
 

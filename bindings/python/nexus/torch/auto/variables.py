@@ -15,6 +15,7 @@ from typing import Any
 
 import torch
 
+from nexus._classes import is_a
 from nexus.torch.auto import frames, process, program
 from nexus.torch.auto.objects import BYTES_MAX, COPIES_MAX, ScriptObjects, read_rank
 from nexus.torch.auto.probe import count_writes
@@ -37,7 +38,7 @@ _LEARNING_RATE_NAME = re.compile(r"(?<![a-z])(lr|learning_rate)(?![a-z])", re.IG
 
 def is_number(value: Any) -> bool:
     """Returns whether a value is a scalar of Python, NumPy or PyTorch. A trainable scalar tensor does not count."""
-    if isinstance(value, torch.Tensor):
+    if is_a(value, torch.Tensor):
         return value.dim() == 0 and not (value.requires_grad and value.is_leaf)
     if type(value) in _NUMBER_TYPES:
         return True
@@ -64,7 +65,7 @@ def find_model_copies(models: Sequence[torch.nn.Module], values: Values) -> Iter
         return not (id(parameter) in model_parameter_ids or parameter.is_meta or torch.nn.parameter.is_lazy(parameter))
 
     for key, value in values.items():
-        parameters = list(value.parameters()) if isinstance(value, torch.nn.Module) else []
+        parameters = list(value.parameters()) if is_a(value, torch.nn.Module) else []
         if parameters and all(map(is_separate, parameters)):
             yield key, value
 
@@ -115,7 +116,7 @@ class ScriptVariables:
 
     def _has_own_rule(self, value: Any) -> bool:
         """Returns whether a value is a number, or a module with parameters: a copy of the model, or a part of it."""
-        return is_number(value) or (isinstance(value, torch.nn.Module) and next(value.parameters(), None) is not None)
+        return is_number(value) or (is_a(value, torch.nn.Module) and next(value.parameters(), None) is not None)
 
     @property
     def initial_numbers(self) -> Values:
@@ -127,7 +128,7 @@ class ScriptVariables:
         values = {}
         for scope, variables in self._scopes.walk():
             for name, value in list(variables.items()):
-                if is_number(value) or isinstance(value, torch.nn.Module):
+                if is_number(value) or is_a(value, torch.nn.Module):
                     values[f"{scope}:{name}"] = value
         return values
 
@@ -281,7 +282,7 @@ class ScriptVariables:
         if present is None:
             original = next((model for model in self._models if model.state_dict().keys() == state.keys()), None)
             present = copy.deepcopy(original)
-        if not isinstance(present, torch.nn.Module):
+        if not is_a(present, torch.nn.Module):
             return None
         loading.load_into(present, state)
         return present

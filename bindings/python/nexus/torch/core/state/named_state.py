@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import torch
 
-from nexus._classes import is_class
+from nexus._classes import is_a, is_class
 from nexus.errors import Invalid
 from nexus.torch.core.model import shards
 from nexus.torch.core.state import devices, loading
@@ -64,9 +64,9 @@ def _get_legacy_numpy_state(generator: Any) -> Any:
 
 def find_generator_methods(value: Any) -> _GeneratorMethods | None:
     """Returns how to save and restore a random generator of torch, ``random`` or numpy, and None for other values."""
-    if isinstance(value, torch.Generator):
+    if is_a(value, torch.Generator):
         return _GeneratorMethods(_get_torch_state, _set_torch_state, torch.Generator.manual_seed)
-    if isinstance(value, random.Random):
+    if is_a(value, random.Random):
         return _GeneratorMethods(random.Random.getstate, random.Random.setstate, random.Random.seed)
     if is_class(type(value), "numpy.RandomState"):
         return _GeneratorMethods(_get_legacy_numpy_state, type(value).set_state, type(value).seed)
