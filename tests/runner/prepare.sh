@@ -47,6 +47,7 @@ prepare() {
     fetch nightly.torch2.test_trainer_tools tests/pypi llamafactory swift axolotl
     fetch nightly.torch2.test_trainer_frameworks tests/pypi frameworks fastai
     if [[ $tests =~ nightly.torch2.test_(trainer_(programs|models)|speedup_rows)|homes_pretrained ]]; then tests/programs/fetch >/dev/null || true; fi
+    if [[ $tests = *test_gpu_archive* ]]; then tests/gpu/fetch >/dev/null || true; fi
     fetch stack_test tests/conda py-spy
     fetch 'test_interpreters|portable_image' tests/conda python3.14
     fetch nightly.python.test_interpreters tests/conda python3.10 python3.13
