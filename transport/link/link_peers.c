@@ -219,13 +219,11 @@ static bool is_harmless (const link_t *self, const peer_t *peer, drop_t reason)
 {
     switch (reason) {
     case DROP_UNKNOWN_PEER: /* an actor here has not heard yet that the peer has left */
+    case DROP_HANGUP:
+    case DROP_DEADLINE: /* the peer has stopped; if it stays away, the dialer or the registry warns */
         return true;
     case DROP_REVOKED: /* it was on its way at the end of the job */
         return !peer->permitted && has_key_for_a_job (self, peer);
-    case DROP_HANGUP:
-        return has_key_for_a_job (self, peer);
-    case DROP_DEADLINE: /* a rank that is not connected asks again when it is */
-        return self->config->data && peer->entry.role == ROLE_TASK;
     case DROP_ROLE: /* a removed worker learns that late */
         return peer->entry.role == ROLE_REMOVED;
     default:
