@@ -53,7 +53,7 @@ prepare() {
     fetch nightly.python.test_interpreters tests/conda python3.10 python3.13
     fetch stored_restart tests/releases/build 6c9be5b2
     fetch too_old_nodes tests/releases/build ffc1543a
-    fetch topology.upgrade_test tests/releases/build e96d66c0
+    fetch 'topology.upgrade_test|upgrade_waits' tests/releases/build e96d66c0
     fetch 'stored_restart|nightly.torch2.test_(large_frozen|trainer_upgrade)' tests/releases/build ff1c2ee2
     fetch 'nightly.upgrade_at_once' tests/releases/build 7317fe0 ff1c2ee2 6c9be5b2 ffc1543a 18138b5e
     fetch nightly.upgrade_at_once cmake/packages releases
