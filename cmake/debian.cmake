@@ -48,7 +48,8 @@ set (CPACK_DEBIAN_PYTHON_PACKAGE_NAME python3-nexus)
 set (CPACK_DEBIAN_PYTHON_PACKAGE_SECTION python)
 set (CPACK_DEBIAN_PYTHON_PACKAGE_ARCHITECTURE all)
 set (CPACK_DEBIAN_PYTHON_PACKAGE_DEPENDS
-     "nexus-cluster (= ${PROJECT_VERSION}), python3 (>= 3.10), python3-httpx, python3-yaml")
+     "nexus-cluster (= ${PROJECT_VERSION}), python3 (>= 3.10), python3-httpx, python3-msgpack, python3-wcmatch, \
+python3-wsproto, python3-yaml")
 set (CPACK_DEBIAN_PYTHON_PACKAGE_SUGGESTS "python3-torch, python3-fastapi")
 nexus_add_control_files (python)
 include (CPack)

@@ -14,12 +14,13 @@ from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree
 
+import msgpack
 import pytest
 
 import nexus
 from conftest import NEXUS, until
 from nexus import Client, Job
-from nexus._client import bundle, download, job_files, msgpack, notebook
+from nexus._client import bundle, download, job_files, notebook
 from nexus._client import client as _client
 from nexus.api import MetricPoint
 from nexus.jobs import LogLine
@@ -141,8 +142,8 @@ def test_files_above_the_limit_are_not_sent(cluster: Path, folder: Path) -> None
 
 def test_long_lists_have_parts(folder: Path) -> None:
     *parts, last = bundle.encode([bundle.File(f"{'x' * 100}/{i}", 0o644, 0) for i in range(3000)], [])
-    assert msgpack.decode(last) == [[], b"".join(map(bundle.name_of, parts))]
-    assert len(parts) == 2 and len(msgpack.decode(b"".join(parts))[0]) == 3000
+    assert msgpack.unpackb(last) == [[], b"".join(map(bundle.name_of, parts))]
+    assert len(parts) == 2 and len(msgpack.unpackb(b"".join(parts))[0]) == 3000
 
 
 def test_paths_do_not_leave_the_directory(folder: Path) -> None:
@@ -157,9 +158,9 @@ def test_a_worker_gives_no_rights(folder: Path) -> None:
     of this user, nor write through a link, nor let this process read without end."""
     chunk = b"#!/bin/sh"
     stored = {bundle.name_of(data): data for data in (
-        chunk, msgpack.encode([[["a", 0o6777, 9, 0, bundle.name_of(chunk)]], b""]),
-        msgpack.encode([[["a", 0o644, 1 << 40, 0, bundle.name_of(chunk)]], b""]),
-        msgpack.encode([[], bundle.name_of(chunk) * 513]))}
+        chunk, msgpack.packb([[["a", 0o6777, 9, 0, bundle.name_of(chunk)]], b""]),
+        msgpack.packb([[["a", 0o644, 1 << 40, 0, bundle.name_of(chunk)]], b""]),
+        msgpack.packb([[], bundle.name_of(chunk) * 513]), msgpack.packb([[["a", 0o644, -1, 0, b""]], b""]))}
     lists = [name.hex() for name in stored][1:]
 
     class Connection:

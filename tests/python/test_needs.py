@@ -7,11 +7,11 @@ import shlex
 import subprocess
 from pathlib import Path
 
+import msgpack
 import nexus
 import pytest
 from conftest import NEXUS
 from nexus import Client, Job
-from nexus._client import msgpack
 from test_input import BASH, clean, compare, master, save  # noqa: F401 (fixtures)
 
 # ruff: noqa: F811 (the fixture master is imported)
@@ -127,7 +127,7 @@ def submit_both(master, caplog, arguments, job):
     with Client(dir=master) as client:
         for name, notes in ((done.stdout.strip(), done.stderr.splitlines()), (client.submit(job).id, caplog.messages)):
             spec = client.request("GET", f"/api/v1/jobs/{name}")["job"]["spec"]
-            files = msgpack.decode(client.get_chunk(spec["bundle"]))[0] if spec["bundle"].strip("0") else []
+            files = msgpack.unpackb(client.get_chunk(spec["bundle"]))[0] if spec["bundle"].strip("0") else []
             results.append((spec, [file[0] for file in files if file[0] != "a.py"], notes))
     return results
 

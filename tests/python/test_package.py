@@ -20,6 +20,16 @@ def test_import_is_fast_and_loads_nothing_large() -> None:
     assert all(len(run) == 1 for run in runs), runs
 
 
+@pytest.mark.parametrize(("names", "missing"), [
+    ("import nexus.torch, nexus._rehearsal.rehearsal; nexus.join, nexus.Communicator",
+     ["httpx", "msgpack", "wcmatch", "wsproto"]),
+    ("import nexus; nexus.Client, nexus.Job", ["wcmatch", "wsproto"]),
+])
+def test_works_without_the_packages_of_other_parts(names: str, missing: list[str]) -> None:
+    program = f"import sys; sys.modules.update(dict.fromkeys({missing})); {names}"
+    subprocess.run([sys.executable, "-c", program], check=True)
+
+
 def test_memory_is_not_copied() -> None:
     array = numpy.zeros((3, 4), numpy.float32)
     assert numbers(array) == (Memory(array.ctypes.data, 48), 0, (3, 4))

@@ -11,7 +11,8 @@ from functools import partial
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any
 
-from nexus._client import msgpack
+import msgpack
+
 from nexus._client.job_files import link_is_inside
 from nexus.errors import Corrupt, Error, Invalid
 
@@ -72,19 +73,16 @@ def cut(data: bytes, size: int) -> list[bytes]:
     return [data[at : at + size] for at in range(0, len(data), size)]
 
 
+def _list_fields(file: File) -> list[Any]:
+    return [file.path, file.mode, file.size, file.mtime_ms, file.chunks, file.kind, file.text, file.age]
+
+
 def encode(files: list[File], others: list[File]) -> list[bytes]:
     """Returns the chunks of a bundle of sorted entries. The name of the last one is the bundle's."""
-    lists = [
-        (
-            [file.path, file.mode, file.size, file.mtime_ms, file.chunks, file.kind, file.text, file.age]
-            for file in entries
-        )
-        for entries in (files, others)
-    ]
-    parts = cut(msgpack.encode([lists[0], b"", lists[1], [], 0]), CHUNK)
+    parts = cut(msgpack.packb([files, b"", others, [], 0], default=_list_fields), CHUNK)
     if len(parts) > PARTS:
         raise Invalid(f"the list of files is longer than {PARTS * CHUNK >> 20} MiB: pack the files into an archive")
-    return parts if len(parts) == 1 else [*parts, msgpack.encode([[], b"".join(map(name_of, parts))])]
+    return parts if len(parts) == 1 else [*parts, msgpack.packb([[], b"".join(map(name_of, parts))])]
 
 
 def join_batch(chunks: list[bytes]) -> bytes:
@@ -112,6 +110,10 @@ async def get_chunk(connection: Connection, name: bytes, keeper: Keeper | None) 
     raise Corrupt("a master has sent a damaged chunk; try again")
 
 
+def _decode(data: bytes) -> Any:
+    return msgpack.unpackb(data, max_array_len=FILES)
+
+
 def _read_entry(
     keeper: Keeper | None,
     path: str,
@@ -124,6 +126,8 @@ def _read_entry(
     age: int = 0,
     *_: Any,
 ) -> File:
+    if not all(isinstance(number, int) and number >= 0 for number in (mode, size, mtime_ms, kind, age)):
+        raise Corrupt(f"{path!r}: a number of its entry is negative or not whole")
     if len(chunks) != -(-size // CHUNK) * NAME:
         raise Corrupt(f"{path!r}: the number of chunks does not match the file's size")
     if kind == LINK and not link_is_inside(path, text):
@@ -133,11 +137,11 @@ def _read_entry(
 
 async def read_bundle(connection: Connection, name: str, keeper: Keeper | None = None) -> list[File]:
     """Gets the entries of a bundle. They come from a worker, so they are checked."""
-    files, parts, *rest = msgpack.decode(await get_chunk(connection, bytes.fromhex(name), keeper))
+    files, parts, *rest = _decode(await get_chunk(connection, bytes.fromhex(name), keeper))
     if len(parts) > PARTS * NAME:
         raise Corrupt("the list of files is too long")
     if parts:
         text = b"".join([await get_chunk(connection, part, keeper) for part in cut(parts, NAME)])
-        whole: list[Any] = await connection.transport.call(partial(msgpack.decode, text))
+        whole: list[Any] = await connection.transport.call(partial(_decode, text))
         files, _, *rest = whole
     return [_read_entry(keeper, *entry) for entries in (files, *rest[:2]) for entry in entries]

@@ -10,70 +10,13 @@ from pathlib import Path
 
 from nexus._client import text_file
 
-_TOKEN = re.compile(rb"\\.|\[[!^]?\]?(?:\[:\w+:\]|\\.|(?!\[:\w+:\])[^\]])*\]|\*+|.", re.DOTALL)
-_MEMBER = re.compile(rb"\[:(\w+):\]|(?:\\(.)|(.))(?:-(?:\\(.)|(.)))?", re.DOTALL)
-_CLASSES = {
-    b"alnum": rb"a-zA-Z0-9",
-    b"alpha": rb"a-zA-Z",
-    b"blank": rb" \t",
-    b"cntrl": rb"\x00-\x1f\x7f",
-    b"digit": rb"0-9",
-    b"graph": rb"!-~",
-    b"lower": rb"a-z",
-    b"print": rb" -~",
-    b"punct": rb"!-/:-@\[-`{-~",
-    b"space": rb"\s",
-    b"upper": rb"A-Z",
-    b"xdigit": rb"0-9a-fA-F",
-}
-
-
-def _translate_set(text: bytes) -> bytes:
-    """Translates what stands between [ and ]."""
-    negated = text[:1] in (b"!", b"^")
-    members = b""
-    for name, escaped, plain, last_escaped, last_plain in _MEMBER.findall(text[negated:]):
-        first = escaped or plain
-        last = last_escaped or last_plain or first
-        if name:
-            members += _CLASSES.get(name, b"")
-        elif first <= last:
-            members += b"\\x%02x-\\x%02x" % (first[0], last[0])
-    if not members:
-        return b"." if negated else b"(?!)"
-    return b"[" + b"^" * negated + members + b"]"
-
-
-def _compile(pattern: bytes) -> re.Pattern[bytes]:
-    """Translates the pattern for one name, as fnmatch(3) reads it."""
-    parts = []
-    for token in _TOKEN.findall(pattern):
-        if token.startswith(b"*"):
-            parts.append(b".*")
-        elif token == b"?":
-            parts.append(b".")
-        elif token.startswith(b"[") and token not in (b"[", b"[]", b"[!]", b"[^]"):
-            parts.append(_translate_set(token[1:-1]))
-        else:
-            parts.append(b"(?!)" if token == b"\\" else re.escape(token.removeprefix(b"\\")))
-    return re.compile(b"".join(parts), re.DOTALL)
-
-
-def _matches(pattern: Sequence[re.Pattern[bytes] | None], names: Sequence[bytes]) -> bool:
-    """Compares name by name. None stands for any number of names; at the end, for at least one."""
-    if not pattern or (len(pattern) == 1 and pattern[0] is None):
-        return bool(names) == bool(pattern)
-    if pattern[0] is None:
-        return any(_matches(pattern[1:], names[i:]) for i in range(len(names)))
-    return bool(names and pattern[0].fullmatch(names[0])) and _matches(pattern[1:], names[1:])
-
 
 @dataclass
 class Rule:
     """A line of a file of rules."""
 
     folder: Path
-    pattern: list[re.Pattern[bytes] | None]
+    pattern: re.Pattern[bytes]
     keeps: bool
     folders_only: bool
     anywhere: bool
@@ -81,8 +24,14 @@ class Rule:
     def matches(self, path: Path, is_folder: bool) -> bool:
         if self.folders_only and not is_folder:
             return False
-        names = (path.name,) if self.anywhere else path.relative_to(self.folder).parts
-        return _matches(self.pattern, [os.fsencode(name) for name in names])
+        name = path.name if self.anywhere else path.relative_to(self.folder).as_posix()
+        return bool(self.pattern.fullmatch(os.fsencode(name)))
+
+
+def _compile(pattern: bytes) -> re.Pattern[bytes]:
+    from wcmatch import glob  # the import is slow, and most jobs send no folder
+
+    return re.compile(glob.translate(pattern, flags=glob.GLOBSTAR | glob.DOTGLOB | glob.FORCEUNIX)[0][0])
 
 
 def parse(folder: Path, text: bytes) -> list[Rule]:
@@ -93,9 +42,11 @@ def parse(folder: Path, text: bytes) -> list[Rule]:
             line = raw[: len(line) + 1]
         pattern = line.removeprefix(b"!")
         name = pattern.removesuffix(b"/")
-        if name.removeprefix(b"/") and not line.startswith(b"#"):
-            parts = [None if part == b"**" else _compile(part) for part in name.removeprefix(b"/").split(b"/")]
-            rules.append(Rule(folder, parts, pattern != line, folders_only=name != pattern, anywhere=b"/" not in name))
+        # For git, an empty name or half an escape matches nothing. wcmatch would skip them.
+        is_void = b"//" in pattern or (len(name) - len(name.rstrip(b"\\"))) % 2
+        if name.removeprefix(b"/") and not line.startswith(b"#") and not is_void:
+            compiled = _compile(name.removeprefix(b"/"))
+            rules.append(Rule(folder, compiled, pattern != line, name != pattern, anywhere=b"/" not in name))
     return rules
 
 

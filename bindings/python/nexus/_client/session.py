@@ -30,30 +30,16 @@ ENDED = "the session has ended: the rank was killed, the token was revoked, or t
 HEADER = struct.Struct(">BBH")
 
 
-def take_messages(received: bytearray, content: bytearray) -> bool:
-    """Moves the content of all complete WebSocket frames. Returns False after the last one."""
-    while len(received) >= 2:
-        opcode, size = received[0] & 15, received[1] & 127
-        start = {126: 4, 127: 10}.get(size, 2)
-        end = start + (size if start == 2 else int.from_bytes(received[2:start], "big"))
-        if opcode == 8:
-            return False
-        if len(received) < end:
-            break
-        if opcode < 8:
-            content += received[start:end]
-        del received[:end]
-    return True
-
-
 class Session:
     """Waits in the caller's thread. Sending never waits for long, because the other side always reads."""
 
     def __init__(self, target: Target, trust: ssl.SSLContext, ticket: str):
+        from wsproto.connection import CLIENT, Connection  # only sessions need it
+
         for _ in range(TRIES):
             with contextlib.ExitStack() as stack:
                 self.socket = self._upgrade(stack, target, trust)
-                self._received, self._content = bytearray(), bytearray()
+                self._websocket, self._content = Connection(CLIENT), bytearray()
                 self._is_open, self._heard = True, time.monotonic()
                 self._write(b"NXT1" + bytes.fromhex(ticket))
                 while self._is_open and not self._content:
@@ -95,26 +81,32 @@ class Session:
         self._stack.close()
 
     def _write(self, content: bytes) -> None:
-        size, mask = len(content), os.urandom(4)
-        head = struct.pack(">BB", 0x82, 128 + size) if size < 126 else struct.pack(">BBH", 0x82, 254, size)
-        masked = int.from_bytes(content, "little") ^ int.from_bytes((mask * (size // 4 + 1))[:size], "little")
+        from wsproto.events import BytesMessage
+
         self.socket.settimeout(SILENT)
         with contextlib.suppress(OSError):  # reading shows the end, after the last frames
-            self.socket.sendall(head + mask + masked.to_bytes(size, "little"))
+            if self._is_open:
+                self.socket.sendall(self._websocket.send(BytesMessage(content)))
 
     def _read(self, seconds: float) -> None:
+        from wsproto.events import BytesMessage, CloseConnection
+
         wait_for_sockets({self.socket: selectors.EVENT_READ}, seconds)
         self.socket.setblocking(False)
         self._is_open = False
         try:
             while data := self.socket.recv(PIECE):
-                self._received += data
+                self._websocket.receive_data(data)
                 self._heard = time.monotonic()
         except ssl.SSLWantReadError:
             self._is_open = time.monotonic() - self._heard < SILENT
         except OSError:
             pass
-        self._is_open &= take_messages(self._received, self._content)
+        for event in self._websocket.events():
+            if isinstance(event, BytesMessage):
+                self._content += event.data
+            elif isinstance(event, CloseConnection):
+                self._is_open = False
 
     def send(self, kind: int, channel: int, data: bytes = b"") -> None:
         self._write(HEADER.pack(kind, channel, len(data)) + data)
