@@ -99,6 +99,18 @@ if (BUILD_TESTING)
     nexus_find (CMOCKA cmocka libcmocka-dev)
 endif ()
 
+# The sources of a library that cmake/embed.cmake puts into the program: those of cmake/toolchain, or of the system.
+function (nexus_find_python name file version)
+    file (GLOB folders /usr/lib/python3*/*-packages)
+    find_path (NEXUS_PYTHON_${name} ${name}/${file} PATHS ${CMAKE_ROOT}/../../../python ${folders}
+               PATH_SUFFIXES site-packages NO_DEFAULT_PATH NO_CMAKE_FIND_ROOT_PATH)
+    if (NOT NEXUS_PYTHON_${name})
+        nexus_lacks ("${name} ${version} or newer, for Python" python3-${name})
+    endif ()
+endfunction ()
+nexus_find_python (tomli _parser.py 1.2)
+nexus_find_python (packaging _tokenizer.py 22)
+
 get_property (missing GLOBAL PROPERTY NEXUS_MISSING)
 get_property (packages GLOBAL PROPERTY NEXUS_MISSING_PACKAGES)
 if (missing)

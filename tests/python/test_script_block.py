@@ -8,11 +8,12 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from conftest import BUILD
 from nexus._client import job_needs
 
 ROOT = Path(__file__).parents[2]
-BUILDER = ROOT / "actors/executor/setup/virtual_env"
-sys.path += [str(BUILDER), str(ROOT / "tests/topologies")]
+BUILDER = BUILD / "virtual_env.py"  # with its libraries, as a worker runs it
+sys.path += [str(ROOT / "actors/executor/setup/virtual_env"), str(ROOT / "tests/topologies")]
 import script_block
 from wheels import write_wheel
 
@@ -30,11 +31,8 @@ import nexus
 """
 
 
-@pytest.fixture(params=["tomllib", "no parser"])
-def read(request, tmp_path, monkeypatch):
-    if request.param == "no parser":
-        monkeypatch.setattr(script_block, "find_module", lambda *names: None)
-
+@pytest.fixture
+def read(tmp_path):
     def read_text(text):
         (tmp_path / "train.py").write_bytes(text.encode())
         return script_block.read_block(tmp_path / "train.py")
@@ -48,7 +46,8 @@ def read(request, tmp_path, monkeypatch):
 )
 def test_files_as_people_save_them(read, text):
     block = read(text)
-    assert [one[1:] for one in block.dependencies] == [("torch", ">= 2", ""), ("ruamel_yaml", "", 'os_name == "posix"')]
+    found = [(one.name, str(one.requirement.specifier), str(one.requirement.marker)) for one in block.dependencies]
+    assert found == [("torch", ">=2", "None"), ("ruamel_yaml", "", 'os_name == "posix"')]
     assert block.python == ">=3.10"
 
 
@@ -62,12 +61,20 @@ def test_files_as_people_save_them(read, text):
         SAMPLE.replace(">=3.10", "new"),
         SAMPLE.replace("nexus_cluster==0.5", "--index-url=x"),
         SAMPLE.replace("nexus_cluster==0.5", "a==1\\n--index-url=x"),
+        SAMPLE.replace("nexus_cluster==0.5", "a @ https://a\\n--index-url=x"),
+        SAMPLE.replace('"nexus_cluster==0.5"', "1"),
         '# /// script\n# dependencies = "torch"\n# ///\n',
     ],
 )
 def test_malformed_blocks(read, text):
     with pytest.raises(ValueError):
         read(text)
+
+
+@pytest.mark.parametrize("text", ["a @ ./a.whl", "a[b]@git+https://x/y@v1 ; os_name == 'posix'", "a @ ${PLACE}"])
+def test_a_place_is_left_to_the_installer(read, text):
+    (found,) = read(f'# /// script\n# dependencies = ["{text}"]\n# ///').dependencies
+    assert (found.text, found.name, bool(found.requirement.marker)) == (text, "a", ";" in text)
 
 
 def test_other_blocks_are_not_read(read):
@@ -94,7 +101,7 @@ def test_the_last_closing_line_ends_it(read):
     ],
 )
 def test_requires_python(versions, minors):
-    assert list(filter(script_block.Block([], versions, "").allows, range(10, 14))) == minors
+    assert list(filter(script_block.Block([], script_block.parse_python(versions), "").allows, range(10, 14))) == minors
 
 
 def test_the_client_sends_a_script_as_requirements_without_reading_it(tmp_path):
@@ -135,6 +142,10 @@ def test_only_a_package_that_is_missing_entirely_causes_a_build(worker, tmp_path
     (tmp_path / "beside.py").touch()
     assert check(["OLD==9", "beside", "nexus", "pywin32; os_name == 'nt'"]) == 0
     assert check(["old", "datasets"]) == 10
+    assert check(["pywin32; os_name == 'nt'"]) == 0
+    assert check(["old", "torch; os_name == 'posix'"]) == 10
+    assert check(["packaging"], first_line="import packaging") == 11  # only the builder has it
+    assert worker("dependencies = ['old>=1']", "check", "python3").stdout == ""
     assert check(["torch; os_name == 'posix'"]) == 10
     assert check(["torch"], "./train.py", first_line="#!/usr/bin/python3") == 10
     assert check(["torch"], "./train.py", first_line="#!/usr/bin/env -S uv run --python 3.12 --script") == 0

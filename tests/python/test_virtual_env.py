@@ -18,11 +18,12 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from conftest import BUILD
 
 ROOT = Path(__file__).parents[2]
-SCRIPT = ROOT / "actors/executor/setup/virtual_env"
+SCRIPT = BUILD / "virtual_env.py"  # with its libraries, as a worker runs it
 sys.path.append(str(ROOT / "tests/topologies"))
-sys.path.append(str(SCRIPT))
+sys.path.append(str(ROOT / "actors/executor/setup/virtual_env"))
 import progress
 import torch_build
 from fetching import choose_wheel
@@ -450,6 +451,19 @@ def test_requirements_that_need_a_newer_python_get_it(tmp_path, uv, cause, wishe
     assert built.returncode == status, built.stdout
     said = f"need Python 3.{minor} or newer" if status else f"python3.{minor} -Iu {SCRIPT} build requirements.txt named"
     assert said in built.stdout.splitlines()[-1], built.stdout
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("old", "status"), [("3.6", 10), ("3.9", 0), ("3.10", 0)])
+def test_an_old_python_needs_no_package_to_read_a_block(tmp_path, old, status):
+    found = subprocess.run([ROOT / "tests/conda", f"python{old}"], capture_output=True, text=True)
+    if found.returncode:
+        pytest.skip("the machine has no old Python")
+    subprocess.run([found.stdout.strip() + "/bin/python3", "-m", "venv", "--without-pip", tmp_path / "env"], check=True)
+    (tmp_path / "a.py").write_text("# /// script\n# 'dependencies' = [\"tool; os_name == 'nt'\"]\n# ///\n")
+    words = [tmp_path / "env/bin/python", "-IB", SCRIPT, "check", tmp_path / "a.py", "", "python3"]
+    checked = subprocess.run(words, capture_output=True, text=True)
+    assert (checked.returncode, checked.stdout + checked.stderr) == (status, "")
 
 
 @pytest.mark.nightly

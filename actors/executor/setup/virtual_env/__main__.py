@@ -16,6 +16,9 @@ WISHES has some of these words:
     image      it runs in an image
 
 Python 3.6 must be able to fetch a newer one. So the modules that are imported here quote their annotations.
+
+The worker's Python may have no package at all. So cmake/embed.cmake adds packaging to this program, and tomli under
+the name tomllib. They replace those of the worker, so that all workers read a script alike.
 """
 
 import os
@@ -32,7 +35,8 @@ MODULES: "dict[str, str]" = {}  # cmake/embed.cmake puts the other files here, i
 
 class Embedded:
     def find_spec(self, name: str, *_: object) -> "ModuleSpec | None":
-        return ModuleSpec(name, self) if name in MODULES else None  # type: ignore[arg-type]
+        spec = ModuleSpec(name, self, origin="embedded", is_package="." not in name)  # type: ignore[arg-type]
+        return spec if name in MODULES else None
 
     def create_module(self, spec: ModuleSpec) -> None:
         pass
@@ -44,11 +48,11 @@ class Embedded:
 
 sys.meta_path.insert(0, Embedded())
 
-from basics import WORKER_LACKS, fail, say
+from basics import OLDEST, WORKER_LACKS, fail, say
 from script_block import Block, explain_malformed, is_script, read_block
 
 LACKS_PACKAGES, CANNOT_START = 10, 11  # exit statuses of check
-OLDEST, OLDEST_FOR_NEXUS = (3, 8), (3, 10)
+OLDEST_FOR_NEXUS = (3, 10)
 THIS_PYTHON = f"{sys.executable} is Python {sys.version_info[0]}.{sys.version_info[1]}"
 
 
@@ -138,7 +142,7 @@ def main(action: str, path: str, wish_list: str = "", *rest: str) -> None:
     may_change = sys.version_info < OLDEST_FOR_NEXUS and "named" not in wishes and path != os.devnull
     if sys.version_info < OLDEST and not may_change:
         fail(f"{sys.executable} is older than Python 3.8", WORKER_LACKS)
-    block = find_block(Path(path)) if action != "relocate" else None
+    block = find_block(Path(path)) if action != "relocate" and sys.version_info >= OLDEST else None
     if block and action == "build":
         path = str(block.write(Path(rest[0]).parent / "script"))
         if not block.allows(sys.version_info[1]):

@@ -1,16 +1,14 @@
 """What all steps need: messages, the worker's packages, and the text of the requirements."""
 
-import importlib
 import os
 import re
 import site
 import sys
-from contextlib import suppress
 from pathlib import Path
-from types import ModuleType
 from typing import Iterator, NoReturn
 
 WORKER_LACKS = 69  # exit status: another worker may succeed
+OLDEST = (3, 8)  # an older Python only fetches a newer one
 
 
 def say(text: str) -> None:
@@ -29,15 +27,6 @@ def worker_folders() -> "list[str]":
         own = site.getsitepackages([sys.prefix]) if sys.prefix != sys.base_prefix else []
         folders = [*own, site.getusersitepackages(), *folders]
     return [folder for folder in dict.fromkeys(folders) if os.path.isdir(folder)]
-
-
-def find_module(*names: str) -> "ModuleType | None":
-    """Returns the first of these modules that the worker has."""
-    sys.path += [folder for folder in worker_folders() if folder not in sys.path]
-    for name in names:
-        with suppress(ImportError):
-            return importlib.import_module(name)
-    return None
 
 
 def normalize(package: str) -> str:

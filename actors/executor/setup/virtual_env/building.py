@@ -18,7 +18,7 @@ from importlib.metadata import Distribution, distributions
 from pathlib import Path
 from typing import Any
 
-from basics import WORKER_LACKS, fail, find_module, normalize, read_text, say, worker_folders
+from basics import fail, normalize, read_text, say, worker_folders
 from installers import Installer, InstallerFailed, Uv, list_installers
 
 PROJECT = '__import__("os").environ.get("NEXUS_PROJECT_DIR", "/nonexistent")'
@@ -147,11 +147,10 @@ class Environment:
 
 
 def read_toml(file: Path) -> dict[str, Any]:
-    parser = find_module("tomllib", "tomli", "pip._vendor.tomli")
-    if not parser:
-        fail(f"{sys.executable} cannot read {file}: install tomli or pip for it", WORKER_LACKS)
+    import tomllib
+
     try:
-        return dict(parser.loads(read_text(file)))
+        return tomllib.loads(read_text(file))
     except ValueError as error:
         fail(f"{file} is not valid TOML: {error}")
 

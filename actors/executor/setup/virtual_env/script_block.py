@@ -1,38 +1,43 @@
-"""Reads the block "# /// script" in which a script names its packages (PEP 723, inline script metadata)."""
+"""Reads the block "# /// script" in which a script names its packages (PEP 723, inline script metadata).
 
-import ast
+The libraries are imported late: they need Python 3.8, and most scripts have no block.
+"""
+
 import json
 import re
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from basics import find_module, normalize, read_text
+from basics import normalize, read_text
+
+if TYPE_CHECKING:
+    from packaging.requirements import Requirement
+    from packaging.specifiers import SpecifierSet
 
 OPENING, CLOSING = "# /// script", "# ///"
 PROVIDED = ("nexus", "nexus_cluster")  # by each worker
-NAME = re.compile(r"\s*([A-Za-z0-9][\w.-]*)\s*(?:\[[^\]\n]*\])?(\s*(?:[<>=!~(@;][^\r\n]*)?)\Z")
-CLAUSE = re.compile(r"\s*(===?|[<>]=?|[~!]=)\s*(\d+)(?:\.(\d+))?(\.\d+)?[\w.*]*\s*\Z")
+PLACE = re.compile(r"^([^;@]*)@\s*\S*[^\s;]")
 TABLE = re.compile(r"^\s*\[+\s*tool\b", re.MULTILINE)
+PATCH_RELEASES = 50  # of one Python; more than any has had
 
 
 class Dependency(NamedTuple):
     text: str
     name: str  # normalized
-    versions: str  # such as ">=2", or "@ URL"
-    marker: str
+    requirement: "Requirement"
 
 
 class Block(NamedTuple):
     dependencies: "list[Dependency]"
-    python: str  # requires-python
+    python: "SpecifierSet"  # requires-python
     tools: str  # the TOML of the tables [tool.*]
 
     def allows(self, minor: int) -> bool:
         """Returns whether requires-python admits some release of Python 3.MINOR."""
-        return all(meets(clause, minor) for clause in self.python.split(",") if clause.strip())
+        return any(f"3.{minor}.{patch}" in self.python for patch in range(PATCH_RELEASES))
 
     def describe(self) -> str:
-        return "\n".join([*(dependency.text for dependency in self.dependencies), self.python, self.tools])
+        return "\n".join([*(dependency.text for dependency in self.dependencies), str(self.python), self.tools])
 
     def write(self, folder: Path) -> Path:
         """Returns a file for the installers. Only a pyproject.toml can carry the indexes and sources of uv."""
@@ -45,22 +50,6 @@ class Block(NamedTuple):
         folder.mkdir(exist_ok=True)
         file.write_text(text, "utf-8")
         return file
-
-
-def meets(clause: str, minor: int) -> bool:
-    found = CLAUSE.match(clause)
-    if not found:
-        raise ValueError(f'requires-python has "{clause}"; expected versions such as ">=3.10"')
-    operator, patch = found[1], found[4]
-    named = tuple(int(part) for part in found.group(2, 3) if part)
-    own = (3, minor)[: len(named)]
-    if operator == "!=":
-        return own != named or "*" not in clause or bool(patch)
-    if operator == "<":
-        return own < named or (own == named and patch not in (None, ".0"))
-    if operator == "<=":
-        return own <= named
-    return own == named if operator.startswith("==") or (operator == "~=" and patch) else own >= named
 
 
 def find_toml(source: str) -> "str | None":
@@ -81,26 +70,23 @@ def find_toml(source: str) -> "str | None":
     return "".join(line[2:] + "\n" for line in comments[:end])
 
 
-def parse_as_python(toml: str) -> "dict[str, Any]":
-    """Serves a Python before 3.11 without tomli. Texts and lists of texts are written alike in both languages."""
-    document = {}
-    try:
-        for statement in ast.parse(re.sub(r"(?m)^[ \t]*(requires-(?=python))?", "", toml)).body:
-            if not isinstance(statement, ast.Assign) or not isinstance(statement.targets[0], ast.Name):
-                raise SyntaxError("expected KEY = VALUE")
-            key = statement.targets[0].id
-            document["requires-python" if key == "python" else key] = ast.literal_eval(statement.value)
-    except SyntaxError as error:
-        raise ValueError(error.msg) from None
-    return document
-
-
 def parse_dependency(text: object) -> Dependency:
-    found = NAME.match(text) if isinstance(text, str) else None
-    if not found:
-        raise ValueError(f'dependencies has {text!a}; expected a package such as "numpy>=2"')
-    versions, _, marker = found[2].partition(";")
-    return Dependency(found[0].strip(), normalize(found[1]), versions.strip(" ()"), marker.strip())
+    from packaging.requirements import InvalidRequirement, Requirement
+
+    try:  # installers take more places than packaging does, such as a relative path
+        requirement = Requirement(PLACE.sub(r"\1@ https://place ", text).strip() if isinstance(text, str) else "")
+    except InvalidRequirement:
+        raise ValueError(f'dependencies has {text!a}; expected a package such as "numpy>=2"') from None
+    return Dependency(str(text).strip(), normalize(requirement.name), requirement)
+
+
+def parse_python(text: str) -> "SpecifierSet":
+    from packaging.specifiers import InvalidSpecifier, SpecifierSet
+
+    try:
+        return SpecifierSet(text)
+    except InvalidSpecifier:
+        raise ValueError(f'requires-python has "{text}"; expected versions such as ">=3.10"') from None
 
 
 def is_script(file: Path) -> bool:
@@ -112,19 +98,18 @@ def read_block(file: Path) -> "Block | None":
     toml = find_toml(read_text(file))
     if toml is None:
         return None
-    table = TABLE.search(toml)
-    start = table.start() if table else len(toml)
-    parser = find_module("tomllib", "tomli", "pip._vendor.tomli")
-    document = parser.loads(toml) if parser else parse_as_python(toml[:start])
+    import tomllib
+
+    document = tomllib.loads(toml)
     unknown = document.keys() - {"requires-python", "tool"}
     if "dependencies" not in document and unknown:
         raise ValueError(f'it has the key "{min(unknown)}"; expected dependencies or requires-python')
     listed, python = document.get("dependencies", []), document.get("requires-python", "")
     if not isinstance(listed, list) or not isinstance(python, str):
         raise ValueError("dependencies must be a list, and requires-python a text")
-    for clause in filter(str.strip, python.split(",")):
-        meets(clause, 0)
-    return Block([x for x in map(parse_dependency, listed) if x.name not in PROVIDED], python, toml[start:].strip())
+    dependencies = [x for x in map(parse_dependency, listed) if x.name not in PROVIDED]
+    table = TABLE.search(toml)
+    return Block(dependencies, parse_python(python), toml[table.start() :].strip() if table else "")
 
 
 def explain_malformed(file: Path, error: ValueError) -> str:

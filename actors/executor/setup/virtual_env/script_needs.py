@@ -11,8 +11,8 @@ from importlib.machinery import PathFinder
 from importlib.util import find_spec
 from pathlib import Path
 
-from basics import find_module, normalize, read_text, say, worker_folders
-from script_block import Block, Dependency, explain_malformed, read_block
+from basics import OLDEST, normalize, read_text, say, worker_folders
+from script_block import Block, Dependency, explain_malformed, is_script, read_block
 
 
 def list_versions(folders: "list[str]") -> "dict[str, str]":
@@ -32,6 +32,12 @@ def list_folders(script: Path) -> "list[str]":
     return [str(script.parent), *paths, *worker_folders(), *sys.path]
 
 
+def is_importable(name: str, script: Path) -> bool:
+    """The modules that only this program has do not count."""
+    module = PathFinder.find_spec(name, list_folders(script)) or find_spec(name)
+    return bool(module and module.origin != "embedded")
+
+
 def cannot_start(script: Path) -> bool:
     """Returns whether an import at the top of the script fails in this Python. Code before it could change that."""
     try:
@@ -47,7 +53,7 @@ def cannot_start(script: Path) -> bool:
         names = [alias.name for alias in statement.names] if is_plain else [getattr(statement, "module", None) or "sys"]
         for name in (name.partition(".")[0] for name in names):
             is_provided = name in ("nexus", "loomos_sdk", "__main__")
-            if not (is_provided or PathFinder.find_spec(name, list_folders(script)) or find_spec(name)):
+            if not (is_provided or is_importable(name, script)):
                 return True
     return False
 
@@ -63,20 +69,20 @@ def find_installed(block: Block, script: Path) -> "dict[str, str]":
     return versions
 
 
-def applies(dependency: Dependency, default: bool) -> bool:
-    markers = dependency.marker and find_module("packaging.markers", "pip._vendor.packaging.markers")
-    with suppress(ValueError):
-        if markers:
-            return bool(markers.Marker(dependency.marker).evaluate())
-    return default or not dependency.marker
+def applies(dependency: Dependency) -> bool:
+    marker = dependency.requirement.marker
+    with suppress(ValueError):  # the marker compares what is no version
+        return not marker or marker.evaluate()
+    return True
 
 
 def may_differ(dependency: Dependency, version: str) -> bool:
-    specifiers = dependency.versions and find_module("packaging.specifiers", "pip._vendor.packaging.specifiers")
-    with suppress(ValueError):
-        if specifiers:
-            return not specifiers.SpecifierSet(dependency.versions).contains(version, prereleases=True)
-    return bool(dependency.versions)
+    requirement = dependency.requirement
+    if not requirement.specifier:
+        return bool(requirement.url)
+    with suppress(ValueError):  # the version is unknown
+        return not requirement.specifier.contains(version, prereleases=True)
+    return True
 
 
 def runs_with_python(script: Path) -> bool:
@@ -87,7 +93,11 @@ def runs_with_python(script: Path) -> bool:
 def lacks_packages(script: Path, is_program: bool) -> bool:
     """Says what it has found. is_program: the job's command names no Python before the script."""
     try:
-        block = read_block(script) if runs_with_python(script) or not is_program else None
+        if is_program and not runs_with_python(script):
+            return False
+        if sys.version_info < OLDEST:
+            return is_script(script)  # the build fetches a Python that can read the block
+        block = read_block(script)
     except OSError:
         return False  # the rank's Python will say it, unless the setup command writes the script
     except ValueError as error:
@@ -98,8 +108,7 @@ def lacks_packages(script: Path, is_program: bool) -> bool:
     if not block:
         return False
     installed = find_installed(block, script)
-    has_none = not any(dependency.name in installed for dependency in block.dependencies)
-    needed = [dependency for dependency in block.dependencies if applies(dependency, has_none)]
+    needed = list(filter(applies, block.dependencies))
     missing = [dependency.name for dependency in needed if dependency.name not in installed]
     if missing:
         say(f"{script} names packages that {sys.executable} lacks: {', '.join(missing)}")
