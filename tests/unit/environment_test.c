@@ -295,8 +295,9 @@ static void test_files_in_the_home_become_variables (void **state)
                                  "[[index]]\nurl = \"https://uv.example.org\"\ndefault = true\n"
                                  "[[index]]\nexplicit = true\nurl = \"https://b.example.org\"\n"
                                  "[[index]]\nurl = \"https://c.example.org\"\n");
-    WRITE (".condarc", "channels:\n- one\n- https://two.example.org\nssl_verify: false\n"
-                       "default_channels: [a, b]\nchannel_alias: https://conda.example.org\n");
+    WRITE (".condarc", "---\nchannels: &own\n- one\n- https://two.example.org\n'ssl_verify': false\n"
+                       "default_channels: [a, b]\nchannel_alias: >\n  https://conda.example.org\n");
+    WRITE (".mambarc", "offline: true\nchannels: [\n");
     WRITE (".nccl.conf", "NCCL_IB_HCA=mlx5_0,mlx5_1\nNCCL_SOCKET_IFNAME=ib0\nHOME=/\n");
     const char *const expected[][2] = {
         {"PIP_INDEX_URL", "https://pip.example.org/simple"},
@@ -313,6 +314,7 @@ static void test_files_in_the_home_become_variables (void **state)
         {"UV_INDEX", "https://a.example.org https://c.example.org"},
         {"CONDA_CHANNELS", "one,https://two.example.org"},
         {"CONDA_SSL_VERIFY", "false"},
+        {"CONDA_OFFLINE", "unset"},
         {"MAMBA_DEFAULT_CHANNELS", "a,b"},
         {"MAMBA_CHANNEL_ALIAS", "https://conda.example.org"},
         {"NCCL_IB_HCA", "mlx5_0,mlx5_1"},
@@ -352,14 +354,17 @@ static void test_passwords_pass_only_in_variables (void **state)
                                    "client-cert = ~/read/file\n");
     WRITE (".netrc", "machine netrc.example.org\n  login me password hunter2\n");
     WRITE (".config/uv/uv.toml", "[[index]]\nurl = \"https://hunter2@a.example.org\"\n"
+                                 "[[index]]\nurl = \"https://me:hunter2,'x@c.example.org\"\n"
                                  "[[index]]\nurl = \"https://b.example.org\"\n");
     WRITE (".condarc", "channel_alias: https://conda.example.org/t/hunter2/\n"
+                       "channels:\n- https://me:hunter2,x@conda.example.org\n"
                        "custom_channels:\n  offline: https://conda.example.org\n");
     static const char *const names[] = {
         "PIP_INDEX_URL",   "PIP_PROXY",           "PIP_EXTRA_INDEX_URL", "PIP_FIND_LINKS",
         "PIP_CLIENT_CERT", "CONDA_CHANNEL_ALIAS", "MAMBA_CHANNEL_ALIAS", "CONDA_OFFLINE"};
     for (size_t i = 0; i < sizeof (names) / sizeof (*names); i++)
         assert_string_equal (get (names[i]), "unset");
+    assert_string_equal (get ("CONDA_CHANNELS"), "unset");
     assert_string_equal (get ("UV_INDEX"), "https://b.example.org");
     assert_has (notes, "index-url in pip.conf is not used, because it needs a password: the "
                        "machine's owner can give jobs the whole file with PIP_CONFIG_FILE");

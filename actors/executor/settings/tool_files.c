@@ -5,6 +5,7 @@
 #include <fcntl.h>
 #include <fnmatch.h>
 #include <unistd.h>
+#include <yaml.h>
 
 #define COUNT(table) (sizeof (table) / sizeof (*(table)))
 #define BLANKS       " \t\r"
@@ -17,6 +18,7 @@ typedef struct {
     const char *sections[3]; /* a later one wins */
     const char *gaps;        /* between the words of a value; the first is that of its variable */
     const char *files[8];    /* a later one wins */
+    bool is_yaml;
 } tool_t;
 
 /* clang-format off */
@@ -26,9 +28,9 @@ static const tool_t tools[] = {
       "CONDA_PREFIX/pip.conf", "VIRTUAL_ENV/pip.conf"}},
     {"UV_", "UV_CONFIG_FILE", {"", "[[index]]", "[pip]"}, BLANKS ",[]\"'",
      {"/etc/uv/uv.toml", "/etc/xdg/uv/uv.toml", "XDG_CONFIG_HOME/uv/uv.toml"}},
-    {"CONDA_", "CONDARC", {""}, "," BLANKS "[]\"'",
+    {"CONDA_", "CONDARC", {""}, "," BLANKS "\n",
      {"/etc/conda/.condarc", "/etc/conda/condarc", "XDG_CONFIG_HOME/conda/.condarc", "XDG_CONFIG_HOME/conda/condarc",
-      "HOME/.conda/.condarc", "HOME/.condarc", "HOME/.mambarc"}},
+      "HOME/.conda/.condarc", "HOME/.condarc", "HOME/.mambarc"}, .is_yaml = true},
     {"", "NCCL_CONF_FILE", {""}, BLANKS, {"HOME/.nccl.conf"}}};
 /* clang-format on */
 
@@ -67,8 +69,8 @@ static void cut_comment (char *line)
     *at = 0;
 }
 
-/*  A line continues a value if it is indented more than its key, or if it has no key. */
-static options_t parse (char *text, arena_t *arena)
+/*  Reads INI and TOML. A line continues a value if it is indented more than its key, or if it has no key. */
+static options_t parse_lines (char *text, arena_t *arena)
 {
     options_t options = {0};
     const char *section = "";
@@ -96,6 +98,40 @@ static options_t parse (char *text, arena_t *arena)
             *end = ' ';
         }
     }
+    return options;
+}
+
+/*  Returns a scalar, or the scalars of a list. "{" stands for anything else, as it does in TOML. */
+static char *join_words (yaml_document_t *file, int index, bool may_be_list, arena_t *arena)
+{
+    const yaml_node_t *node = yaml_document_get_node (file, index);
+    if (node->type == YAML_SCALAR_NODE)
+        return arena_strdup (arena, (const char *)node->data.scalar.value);
+    if (node->type != YAML_SEQUENCE_NODE || !may_be_list)
+        return arena_strdup (arena, "{");
+    char *words = arena_strdup (arena, "");
+    for (auto item = node->data.sequence.items.start; item < node->data.sequence.items.top; item++)
+        words = arena_printf (arena, "%s %s", words, join_words (file, *item, false, arena));
+    return words;
+}
+
+/*  A file that is no YAML has no options; conda refuses it, too. */
+static options_t parse_yaml (const char *text, arena_t *arena)
+{
+    options_t options = {0};
+    yaml_parser_t parser;
+    yaml_document_t file = {0};
+    if (!yaml_parser_initialize (&parser))
+        return options;
+    yaml_parser_set_input_string (&parser, (const yaml_char_t *)text, strlen (text));
+    const yaml_node_t *root =
+        yaml_parser_load (&parser, &file) ? yaml_document_get_root_node (&file) : NULL;
+    if (root && root->type == YAML_MAPPING_NODE)
+        for (auto at = root->data.mapping.pairs.start; at < root->data.mapping.pairs.top; at++)
+            *array_add (&options) = (option_t){"", join_words (&file, at->key, false, arena),
+                                               join_words (&file, at->value, true, arena)};
+    yaml_document_delete (&file);
+    yaml_parser_delete (&parser);
     return options;
 }
 
@@ -156,9 +192,12 @@ static void take_value (setting_t *setting, const tool_t *tool, char *text, aren
                                                                      : ' ');
     if (is_list && strchr (text, '{'))
         setting->kind = SETTING_UNSUPPORTED;
+    /*  A password may contain what also separates words, such as a comma. */
+    setting->has_password =
+        setting->kind >= SETTING_PLAIN && tool_files_is_private (text + strspn (text, tool->gaps));
     while (text && setting->kind >= SETTING_PLAIN) {
         const char *word = strsep (&text, tool->gaps);
-        if (!*word || !strcmp (word, "-"))
+        if (!*word)
             continue;
         if (home && !strncmp (word, "~/", 2))
             word = arena_printf (arena, "%s%s", home, word + 1);
@@ -193,7 +232,8 @@ static void upsert (setting_list_t *list, setting_t setting, arena_t *arena)
 static void read_file (const tool_t *tool, const char *place, arena_t *arena, setting_list_t *list)
 {
     const char *path;
-    options_t options = parse (read_text (place, &path, arena), arena);
+    char *text = read_text (place, &path, arena);
+    options_t options = tool->is_yaml ? parse_yaml (text, arena) : parse_lines (text, arena);
     for (size_t k = 0; k < COUNT (tool->sections) && tool->sections[k]; k++)
         for (size_t i = 0; i < options.count; i++) {
             const option_t *option = &options.items[i];

@@ -1,7 +1,8 @@
 /*  tool_files - reads the files of pip, uv, conda and NCCL as variables
 
-    Each of these tools also takes an option from a variable with a like name. The files are INI, TOML and YAML,
-    but the options that matter are only words and lists of words. So one lenient reader serves all.
+    Each of these tools also takes an option from a variable with a like name. The options that matter are only
+    words and lists of words. libyaml reads the files of conda. The others are INI and TOML, and share a reader of
+    lines: Debian has no library for TOML in C, and a worker that only runs images may have no Python.
 */
 #pragma once
 
