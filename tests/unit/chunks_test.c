@@ -145,7 +145,6 @@ static void expect_failure (uint64_t id, nexus_code_t code, const char *text)
 
 /*  ---- tests ----------------------------------------------------------------------------- */
 
-/*  The other masters may be of a release that does not know is_padded. */
 static void test_a_padded_chunk_is_stored_and_copied_whole (void **state)
 {
     (void)state;

@@ -102,7 +102,7 @@ static void reply (chunks_t *self, context_t *ctx, search_t *search)
         file_chunks_t chunks = {{search->names->bytes, missing * sizeof (record_key_t)},
                                 room_for_job (self),
                                 (int64_t)(left < room ? left : room),
-                                .pads = true};
+                                .pads = true}; /* workers of 0.6.0 read it */
         context_reply (ctx, search->request, &file_chunks_record, &chunks);
     } else if (missing && message_body (search->request, run_files))
         context_reply_failure (ctx, search->request, NEXUS_UNAVAILABLE,

@@ -182,7 +182,7 @@ static void trim_zeros (const upload_t *self, file_chunk_put_t *put)
 {
     const uint64_t rate = workspace_find_rate (self->space);
     size_t size = put->data.size;
-    if (!self->may_pad || !self->urgent || !rate || rate > SLOW_RATE || size < CHUNK_BYTES_MAX)
+    if (!self->urgent || !rate || rate > SLOW_RATE || size < CHUNK_BYTES_MAX)
         return;
     while (size > 1 && !put->data.data[size - 1])
         size--;
@@ -412,7 +412,6 @@ static void take_missing (upload_t *self, context_t *ctx, const upload_question_
         k += missing;
     }
     self->found = question->end;
-    self->may_pad = chunks->pads;
     self->failures = count ? self->failures : 0;
     go_on (self, ctx, false);
 }

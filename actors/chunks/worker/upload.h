@@ -112,7 +112,6 @@ struct upload {
     ARRAY (uint64_t) rooms; /* the free bytes of each master that has answered, largest first */
     size_t rooms_asked;
     record_key_t master; /* that gets the chunks */
-    bool may_pad;        /* it knows file_chunk_put.is_padded */
     size_t choice;       /* which master is tried */
     ARRAY (upload_question_t) open;
     size_t found; /* the masters were asked for the pieces before this one */

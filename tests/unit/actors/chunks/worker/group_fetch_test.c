@@ -239,7 +239,7 @@ static void test_a_file_without_an_index_travels_whole (void **state)
 }
 
 /*  Returns the size of the first chunk of a copy that a rank waits for. */
-static size_t measure_first_put (uint64_t bytes_per_s, bool pads)
+static size_t measure_first_put (uint64_t bytes_per_s)
 {
     make_checkpoint (true);
     write_file (GROUP_FOLDER "/7-0.state", content, count_bytes (CHUNKS - 1));
@@ -249,7 +249,7 @@ static size_t measure_first_put (uint64_t bytes_per_s, bool pads)
     const file_chunks_find_t *find = harness_find (harness, file_chunks_find);
     assert_non_null (find);
     harness_reply (harness, harness_message (harness), &file_chunks_record,
-                   &(file_chunks_t){.names = find->names, .pads = pads});
+                   &(file_chunks_t){.names = find->names});
     const file_chunk_put_t *put = harness_find (harness, file_chunk_put);
     assert_non_null (put);
     assert_int_equal (put->is_padded, put->data.size < CHUNK_BYTES_MAX);
@@ -259,19 +259,13 @@ static size_t measure_first_put (uint64_t bytes_per_s, bool pads)
 static void test_a_slow_uplink_sends_no_padding (void **state)
 {
     (void)state;
-    assert_int_equal (measure_first_put (125000, true), FILLED);
-}
-
-static void test_an_older_master_gets_the_padding (void **state)
-{
-    (void)state;
-    assert_int_equal (measure_first_put (125000, false), CHUNK_BYTES_MAX);
+    assert_int_equal (measure_first_put (125000), FILLED);
 }
 
 static void test_whole_chunks_measure_an_unknown_uplink (void **state)
 {
     (void)state;
-    assert_int_equal (measure_first_put (0, true), CHUNK_BYTES_MAX);
+    assert_int_equal (measure_first_put (0), CHUNK_BYTES_MAX);
 }
 
 #define TEST(function) cmocka_unit_test_setup_teardown (function, setup, teardown)
@@ -284,7 +278,6 @@ int main (void)
         TEST (test_the_file_of_a_former_job_is_not_copied_again),
         TEST (test_a_file_without_an_index_travels_whole),
         TEST (test_a_slow_uplink_sends_no_padding),
-        TEST (test_an_older_master_gets_the_padding),
         TEST (test_whole_chunks_measure_an_unknown_uplink),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
