@@ -255,6 +255,20 @@ foreach (source ${sources})
     add_dependencies (test_support ${name})
 endforeach ()
 
+# Stands for the command of a release that is too old: the files that name a node's release get an earlier number.
+set (header actors/protocol/messages/release.h)
+set_property (DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${PROJECT_SOURCE_DIR}/${header})
+file (READ ${PROJECT_SOURCE_DIR}/${header} text)
+string (REGEX REPLACE "(RELEASE = [^,]+)," "\\1 - 2," text "${text}")
+file (CONFIGURE OUTPUT too_old/${header} CONTENT "${text}")
+set (sources agent/reporter.c election/admission.c gateway/api/gateway.c gateway/api/master_states.c node/join.c
+             protocol/rules/release_gap.c registry/registry.c)
+list (TRANSFORM sources PREPEND ${PROJECT_SOURCE_DIR}/actors/)
+add_executable (too_old_nodes_test ${PROJECT_SOURCE_DIR}/cli/main.c ${sources})
+target_include_directories (too_old_nodes_test BEFORE PRIVATE ${CMAKE_CURRENT_BINARY_DIR}/too_old)
+target_link_libraries (too_old_nodes_test PRIVATE nexus_cli)
+set_target_properties (too_old_nodes_test PROPERTIES OUTPUT_NAME nexus RUNTIME_OUTPUT_DIRECTORY too_old)
+
 include (tiers.cmake)
 
 file (GLOB topologies CONFIGURE_DEPENDS topologies/*_test.sh)

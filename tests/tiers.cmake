@@ -19,7 +19,7 @@ set (nightly_parts install portable versions trainers python clusters)
 
 # These need the processor for long. They start first, in this order, so that no core is idle at the end.
 set (slow "nightly\\.(install_pip_test|(random|slow)_faults_test|three_sites_test|torch2.test_(gpu_archive|trainer_programs|tests_of_pytorch))"
-     "nightly\\.(all_keys|hub|images|llama|many_flows|net_site_views|slow_link|stored_releases|training|two_bits|upgrade_at_once)_test"
+     "nightly\\.(all_keys|hub|images|llama|many_flows|net_site_views|slow_link|stored_(libraries|releases)|training|two_bits|upgrade_at_once)_test"
      "nightly\\.(seeds|large_models|install_debian|old_libraries|source_.*|aarch64_units|net_portable|net_three_homes.*|portable_image|dependencies|total_loss|preemption|gigabytes)_test"
      "nightly\\.(torch2|python|conda|newest)\\..*" "(conda|newest)\\..*" "(nightly\\.)?lint"
      "python\\.test_simulated_.*" "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_(gpu_archive|trainer.*)" torch2.without_ranks

@@ -59,14 +59,6 @@ def keep_failed_files(request: pytest.FixtureRequest, tmp_path_factory: pytest.T
     request.config.add_cleanup(keep)
 
 
-def build_release(commit: str) -> str:
-    built = subprocess.run([Path(__file__).parents[1] / "releases/build", commit], stdout=subprocess.PIPE, text=True)
-    if built.returncode == 69:
-        pytest.skip("the git history lacks the release")
-    built.check_returncode()
-    return built.stdout.strip()
-
-
 def pause(began: float, longest: float = 0.3) -> None:
     """Sleeps longer as a wait goes on, because each check takes processor time from the ranks."""
     time.sleep(min(0.05 + (time.monotonic() - began) / 5, longest))

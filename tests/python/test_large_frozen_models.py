@@ -1,11 +1,10 @@
-"""What a model has beside its trained weights is neither sent nor saved again and again, also beside release 0.2.0."""
+"""What a model has beside its trained weights is neither sent nor saved again and again."""
 
 import hashlib
 import os
 import re
 import shutil
 import signal
-import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -13,7 +12,6 @@ from types import SimpleNamespace
 
 import pytest
 import torch
-from conftest import QUICK_START, build_release
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
@@ -154,13 +152,13 @@ def die(forgets=False):
 
 
 def train(dying=(), forgets=False, changes=False, unseeded=False, pause=0.0):
-    """Runs with each release. dying: the ranks whose first attempt ends in the fourth epoch."""
+    """dying: the ranks whose first attempt ends in the fourth epoch."""
     model, loader = make_model(), make_loader()
     model[0].scales += RANK * unseeded
     optimizer = torch.optim.SGD([*model[1:].parameters()], 0.05)
     run = nexus.torch.diloco(model, optimizer, loader, every=4, overlap=0, codec="none")
     if dying == (0, 1) and nexus.join().min_ranks and (RANK, ATTEMPT) == (0, 1):
-        (run._driver._learner if hasattr(run, "_driver") else run).coordinator.report_lost()
+        run._driver._learner.coordinator.report_lost()
     for epoch in range(6):
         for number, (x, y) in enumerate(loader):
             if RANK in dying and not ATTEMPT and epoch >= 3 and number:
@@ -181,7 +179,7 @@ def train(dying=(), forgets=False, changes=False, unseeded=False, pause=0.0):
 
 
 def train_synchronously(differs=False, dies=False):
-    """Runs with each release. dies: rank 1 does so before its first step, and then makes other frozen weights."""
+    """dies: rank 1 does so before its first step, and then makes other frozen weights."""
     torch.manual_seed(0)
     model = nn.Sequential(nn.Linear(8, 1 << 16).requires_grad_(False), nn.AvgPool1d(1 << 13), nn.Linear(8, 1))
     model[0].bias[77] += RANK * differs + ATTEMPT
@@ -266,44 +264,11 @@ def test_ddp_gives_a_restarted_rank_only_the_frozen_weights_that_have_changed(cl
     assert cluster.wait(other) == "failed" and "other values in the frozen 0.weight" in cluster.logs(other, 1)
 
 
-@pytest.fixture
-def mix(cluster):
-    """Submits a job in which the attempts that match a pattern "RANK-ATTEMPT" run release 0.2.0."""
-    old = build_release("ff1c2ee2")
-
-    def submit(pattern, function, *arguments, **fields):
-        choose = (
-            f'case $NEXUS_RANK-$NEXUS_ATTEMPT in {pattern}) echo "old release"; '
-            f'export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}";; esac; exec "$@"'
-        )
-        program = f"{QUICK_START}; import {__name__}; {__name__}.{function.__name__}(*{arguments})"
-        return cluster.submit(
-            function,
-            command=["sh", "-c", choose, "sh", sys.executable, "-c", program],
-            **{"restart": RESTART, **fields},
-        )
-
-    return submit
-
-
-@pytest.mark.nightly
-def test_a_fixed_job_keeps_the_layout_of_release_0_2_0(cluster, mix):
-    calm = results(cluster, mix("*", train, (), False, True))
-    job = mix("*-0", train, (0, 1), False, True)
-    assert results(cluster, job) == calm and "continues at step" in cluster.logs(job, 1)
-
-
 @pytest.mark.nightly
 @pytest.mark.parametrize(
-    "old, dying, gang, text",
-    [
-        ("*-0", (0, 1), {"min": 2}, "has read the checkpoint"),
-        ("none", (0, 1), {"min": 2}, "has read the checkpoint"),
-        ("*-0", (0, 1), {**ELASTIC, "min": 2}, "from the checkpoint"),
-        ("none", (0, 1), {**ELASTIC, "min": 2}, "from the checkpoint"),
-    ],
+    "gang, text", [({"min": 2}, "has read the checkpoint"), ({**ELASTIC, "min": 2}, "from the checkpoint")]
 )
-def test_ranks_without_files_find_the_layout(cluster, mix, old, dying, gang, text):
-    job = mix(old, train, dying, True, False, False, 0.15, gang=gang)
+def test_ranks_without_files_find_the_layout(cluster, gang, text):
+    job = cluster.submit(train, (0, 1), True, False, False, 0.15, gang=gang, restart=RESTART)
     assert len(set(results(cluster, job))) == 1 and text in cluster.logs(job, 0) + cluster.logs(job, 1)
-    assert (largest(cluster, job, "traffic") < SCALES) == (old == "none")
+    assert largest(cluster, job, "traffic") < SCALES

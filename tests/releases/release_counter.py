@@ -21,5 +21,5 @@ for x in loader:
     (-model(x)).sum().backward()
     optimizer.step()
     if os.environ["NEXUS_ATTEMPT"] == "0":
-        time.sleep(0.5)
+        time.sleep(0.5 if run.progress < 100 else 4)
 print(f"end {run.progress} weight {model.weight.item():.0f}")

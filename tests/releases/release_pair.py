@@ -38,6 +38,6 @@ for samples in loader:
     steps += 1
     optimizer.step()
     if os.environ["NEXUS_ATTEMPT"] == "0":
-        time.sleep(0.5)
+        time.sleep(0.5 if steps < 100 else 4)
 if not place:
     print(f"end {steps} weight {model.module.weight.item():.0f}")

@@ -5,7 +5,8 @@
 
 A batch is one sample, and training it raises that sample's count. With outer_lr=1 and outer_momentum=0, a count is 1 in a fixed
 job of two ranks. The weight depends on the order of the samples and on both momenta. A pause follows each step, until the file exists.
-Until then, the rank also does not train the sample $HOLD_SAMPLE or a later one.
+It is long after a third of the samples, so that the job outlasts a slow test.
+Without the file, the rank also does not train the sample $HOLD_SAMPLE or a later one.
 With $BULK, the model has so many more weights. They stay equal to each other, so they take no room in an archive.
 """
 
@@ -53,7 +54,7 @@ for batch in loader:
         model["bulk"].grad = weight.grad.repeat(len(model["bulk"]))
     optimizer.step()
     if not hurry.exists():
-        time.sleep(pause)
+        time.sleep(pause if sample < samples // 3 else 4)
 print(f"end counted {counts.count_nonzero()} from {counts.min():.2f} to {counts.max():.2f} weight {weight.item():.4f}")
 if "bulk" in model:
     print(f"end bulk from {model['bulk'].min():.4f} to {model['bulk'].max():.4f}")

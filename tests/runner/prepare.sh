@@ -35,7 +35,7 @@ fetch() { [[ ! $tests =~ $1 ]] || for name in "${@:3}"; do "$2" "$name" >/dev/nu
 prepare() {
     local tests
     tests=$(list_tests)
-    if [[ $tests =~ torch2\.|nightly.(llama|preemption|random_faults|slow_faults|three_sites|total_loss) ]]; then
+    if [[ $tests =~ torch2\.|nightly.(llama|preemption|random_faults|slow_faults|stored_libraries|three_sites|total_loss) ]]; then
         find_torch2 TORCH_PYTHON tests/pypi pinned
         [[ -n ${TORCH_PYTHON:-} || $stage =~ nightly|changed ]] || select+=(-C torch1) # the last -C counts
     fi
@@ -51,13 +51,7 @@ prepare() {
     fetch stack_test tests/conda py-spy
     fetch 'test_interpreters|portable_image' tests/conda python3.14
     fetch nightly.python.test_interpreters tests/conda python3.10 python3.13
-    fetch stored_restart tests/releases/build 6c9be5b2
-    fetch too_old_nodes tests/releases/build ffc1543a
     fetch 'topology.upgrade_test|upgrade_waits' tests/releases/build e96d66c0
-    fetch 'stored_restart|nightly.torch2.test_(large_frozen|trainer_upgrade)' tests/releases/build ff1c2ee2
-    fetch 'nightly.upgrade_at_once' tests/releases/build 7317fe0 ff1c2ee2 6c9be5b2 ffc1543a 18138b5e
-    fetch nightly.upgrade_at_once cmake/packages releases
-    fetch nightly.upgrade_at_once tests/releases/build de08fde
     if [[ $tests = *three_homes* && $(id -u) = 0 ]]; then
         cmake/packages machines
         tests/system home >/dev/null && tests/pypi standin >/dev/null && tests/conda uv >/dev/null || true

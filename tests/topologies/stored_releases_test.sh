@@ -4,19 +4,13 @@
 # FROM_RELEASE=COMMIT tries only that release.
 # shellcheck source=tests/topologies/lib.sh
 . "$(dirname "$0")/lib.sh"
+# shellcheck source=tests/releases/archive.sh
+. "$root/tests/releases/archive.sh"
 PATH=$build/tests:$root/tests/releases:$PATH
 cd "$work"
-# The stored ledgers have fixed ports, so runs of this test in several checkouts take turns.
-exec 9>>/tmp/nexus-test-port-17400.lock
-flock 9
+take_stored_port
 touch hurry # for release_trainer.py
 
-unpack() {
-    rm -rf cluster backup said
-    tar --extract --touch --no-same-owner --file "$archive"
-    sed -i "s|@DIR@|$dir|" cluster/*.yaml cluster/*/*.yaml
-    rm -f cluster/w1/unpack/*@* # these name another boot, so the worker would expect a power failure and delete directories
-}
 # start JOB...: of the stored trainings with PyTorch, only these go on, or the first of them. They are then in $trainings.
 start() {
     local job
@@ -26,7 +20,7 @@ start() {
     done
     [[ ! -d cluster/w1/logs/replica-7 || -n ${ALL_TRAININGS:-} ]] || trainings=("${trainings[@]:0:1}")
     start_cluster --masters 1 >/dev/null
-    for job in learn-4 elastic-5 fixed-6 replica-7 ddp-8 resumed-13 paced-14; do
+    for job in learn-4 elastic-5 fixed-6 replica-7 ddp-8 resumed-13 paced-14 objects-19; do
         [[ ! -d cluster/w1/logs/$job || " ${trainings[*]} " = *" $job "* ]] || "$nexus" job stop $job >/dev/null || true
     done
 }
@@ -44,6 +38,8 @@ RENAMED = {"max_runtime_ms": "max_runtime", "grace_ms": "grace", "delay_ms": "de
 def check(path, then, now):
     if path == ".users":  # the list has the admin only while it has jobs
         then, now = ({user["name"]: user for user in users if user["name"] != "admin"} for users in (then, now))
+    if isinstance(then, dict) and then.pop("int2", False):  # 0.5.0 and 0.6.0 have answered with this flag
+        then["codec"] = "int2"
     if isinstance(then, (dict, list)):
         for key in then if isinstance(then, dict) else range(len(then)):
             if key not in sys.argv[2:] and f"{path}.{key}" not in (".index", ".models.index"):
@@ -156,6 +152,21 @@ check_large_resume() {
     expect 0 "^end bulk from $weight to $weight\$" tail -1 said/now.txt
 }
 
+# check_objects JOB: it continues a training, and ends with the variables and the best model that the release ends with.
+check_objects() {
+    "$nexus" job logs "$1" --rank 0 >said/now.txt
+    expect 0 '(continues at step|joins after|continues after) [1-9]' cat said/now.txt
+    grep '^end ' said/now.txt | diff said/objects.txt - || fail "$release: $1 has lost variables: $(cat said/now.txt)"
+}
+# check_objects_resume JOB: its new directory is empty, so the file of the best model must come from the checkpoint.
+check_objects_resume() {
+    local job
+    if [ ! -e said/objects.txt ] || ! python_loads_library; then return 0; fi
+    job=$("$nexus" job resume "$1")
+    await "$job"
+    check_objects "$job"
+}
+
 check_trainings() {
     local job
     check_training 20 "$saved"
@@ -165,6 +176,7 @@ check_trainings() {
         learn-4) check_learner ;;
         resumed-13) check_trainer "$job" 50 ;;
         paced-14) check_trainer "$job" 20; expect 0 ' from 1.00 to 1.00 ' cat said/now.txt ;;
+        objects-19) check_objects "$job" ;;
         *) check_counter "$job" ;;
         esac
     done
@@ -175,32 +187,34 @@ for archive in "$root"/tests/releases/${FROM_RELEASE:-*}/cluster.tar.xz; do
     release=$(basename "$(dirname "$archive")")
 
     echo "$release: the directories"
-    unpack
+    unpack "$archive"
     if [ -d cluster/w1/aggregators ]; then saved=20; else saved=0; fi
-    start paced-14 resumed-13 replica-7 ddp-8 learn-4 elastic-5
+    start objects-19 paced-14 resumed-13 replica-7 ddp-8 learn-4 elastic-5
     check_ledger
     [ ! -e said/first_sample.txt ] ||
         until_true 30 "$release: the use over time" expect 0 "\"first_ms\":$(cat said/first_sample.txt)," api 'jobs/half-3/usage?history=true'
     check_trainings
     [[ -e said/models.sha256 && -z ${ALL_TRAININGS:-} ]] || check_resume
     check_large_resume large-15
+    check_objects_resume kept-20
     stop
 
     echo "$release: the Raft log alone, and the masters' copies of checkpoints"
-    unpack
+    unpack "$archive"
     rm -r cluster/m1/ledger
     [ ! -d cluster/m1/checkpoints ] || rm -r cluster/w1/tasks cluster/w1/chunks
-    rm -rf cluster/w1/aggregators/{elastic-5,fixed-6,replica-7,ddp-8,resumed-13,paced-14}
-    start resumed-13 paced-14 ddp-8 replica-7 elastic-5 fixed-6
+    rm -rf cluster/w1/aggregators/{elastic-5,fixed-6,replica-7,ddp-8,resumed-13,paced-14,objects-19}
+    start resumed-13 paced-14 ddp-8 replica-7 elastic-5 fixed-6 objects-19
     check_ledger
     check_trainings
     [ -z "${ALL_TRAININGS:-}" ] || check_resume
     # With two elastic ranks, a late contribution can count in only some chunks of the bulk.
     [ -z "${ALL_TRAININGS:-}" ] || check_large_resume wide-16 --ranks 1:1
+    [ -z "${ALL_TRAININGS:-}" ] || check_objects_resume shared-21
     stop
 
     echo "$release: the backup"
-    unpack
+    unpack "$archive"
     rm -r cluster/m1/log cluster/m1/ledger
     expect 0 "complete backup" "$nexus" backup --check backup # it lacks newer tables
     "$nexus" restore backup --dir "$dir" >/dev/null 2>&1 || fail "$release: the backup is refused"

@@ -4,6 +4,7 @@
 # shellcheck source=tests/topologies/lib.sh
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 cd "$work" || exit
+mkdir installed
 
 masters=(m1 m2 m3) workers=(w1 w2)
 declare -A pids
@@ -33,18 +34,21 @@ endpoint() { grep -oE 'https://127.0.0.1:[0-9]+' "$dir/client.yaml" | sed -n "${
 attempts() { "$nexus" job show "$1" --json | /usr/bin/python3 -c \
     'import json, sys; print(*(task["attempt"] for task in json.load(sys.stdin)["tasks"]))'; }
 await_job() { "$nexus" job watch "$1" --timeout 300 >/dev/null || fail "$1 fails: $("$nexus" job logs "$1" | tail -40)"; }
-compile_rank() { cc "$root/tests/topologies/release_rank.c" -o bin/compiled -I"$1/include" -L"$1" -lnexus; } # BUILD
 
 # start_release COMMIT: sets $old to the build of that release.
 start_release() {
-    local node
     old=$("$root/tests/releases/build" "$1") || exit $(($? == 69 ? 77 : 1))
-    "$old/nexus" up --dir "$dir" --port 0 --masters ${#masters[@]} --workers ${#workers[@]} --sites 1 --detach >/dev/null
+    start_build "$old" 0
+}
+start_build() { # BUILD PORT
+    local node
+    old=$1
+    "$old/nexus" up --dir "$dir" --port "$2" --masters ${#masters[@]} --workers ${#workers[@]} --sites 1 --detach >/dev/null
     "$old/nexus" down >/dev/null
 
     # The rank is compiled for the release. It loads the library that is installed on its worker.
-    mkdir bin installed
-    compile_rank "$old"
+    mkdir bin
+    cc "$root/tests/topologies/release_rank.c" -o bin/compiled -I"$old/include" -L"$old" -lnexus
     for node in "${workers[@]}"; do
         mkdir "bin/$node"
         printf '#!/bin/sh\nLD_LIBRARY_PATH=%s exec %s "$@"\n' "$work/installed/$node" "$work/bin/compiled" >"bin/$node/release_rank"
@@ -74,6 +78,7 @@ check_command() {
 # ---- the job in C, and the writes
 
 # Until its file exists, this job and those with PyTorch are slow enough to last ten minutes.
+hurry=../../../../hurry # $work/hurry from the directory of a rank: a stored job names no path of this machine
 train() { # HURRY_FILE
     local copy='copy: [checkpoints]' exact=', exact: true'
     [[ $old != */release-de08fde/* ]] || copy='' exact=''
@@ -98,7 +103,7 @@ start_load() {
     job=$(train /)
     "$old/nexus" job watch "$job" --timeout 300 >/dev/null
     expected=$("$old/nexus" job logs "$job" --rank 0 | grep hash)
-    job=$(train "$work/hurry")
+    job=$(train "$hurry")
     write &
     pids[writer]=$!
     until_true 120 "10 acknowledged writes" awk 'END { exit NR < 10 }' acknowledged

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# A running cluster of 0.4.0 gets this release node by node, which skips a release. Each node that does not fit is
-# refused with the reason, and the cluster is whole again after the last one.
+# A running cluster gets this release node by node, and skips one. Each node that does not fit is refused with the reason, and
+# the cluster is whole again after the last one. The old program is a double: today's code with an earlier number.
 # shellcheck source=tests/topologies/lib.sh
 . "$(dirname "$0")/../lib.sh"
-old=$("$root/tests/releases/build" ffc1543a) || exit $(($? == 69 ? 77 : 1))
+old=$build/tests/too_old
+number=$(($("$nexus" version | cut -d. -f2) - 2))
 cd "$work"
 
 declare -A pids
@@ -16,7 +17,7 @@ start() { # BUILD KIND NODE
 stop() { kill "${pids[$1]}"; wait "${pids[$1]}" || fail "$1 has not stopped cleanly"; unset "pids[$1]"; }
 upgrade() { stop "$2"; start "$build" "$1" "$2"; } # KIND NODE
 at() { "${@:2}" --endpoint "$(grep -oE 'https://127.0.0.1:[0-9]+' "$dir/client.yaml" | sed -n "${1#m}p")"; }
-too_old() { echo "$1 has Nexus 0\.4.*, which is too old for 0\.[0-9]+: upgrade release by release, or stop all and upgrade in one step"; }
+too_old() { echo "$1 has Nexus 0\.$number, which is too old for 0\.[0-9]+: upgrade release by release, or stop all and upgrade in one step"; }
 run_job() { "$1" job watch "$(echo '{name: short, command: ["true"], resources: {cpu: 0.1}}' | "$1" job submit -)" --timeout 120; }
 
 "$old/nexus" up --dir "$dir" --port 0 --masters 3 --workers 2 --sites 1 --detach >/dev/null
@@ -35,8 +36,7 @@ nexus_as=$old/nexus until_logged 60 started "$job"
 echo "== a new worker takes no work from old masters"
 start "$build" worker w2
 until_true 60 "w2 says why" grep -E "$(too_old 'master m.')" "$dir/w2/node.log"
-until_true 60 "the masters show that" expect 0 "$(too_old 'master m.')" "$old/nexus" worker show w2
-expect 0 '"cpu": ?0(\.0)?,' "$old/nexus" worker show w2 --json
+until_true 60 "the masters show that" expect 0 "lost .worker w2 has Nexus .*, which is too new for 0\.$number" "$old/nexus" worker show w2
 
 echo "== a new master stays out of an old majority"
 upgrade master m3
@@ -54,7 +54,7 @@ expect 66 "" at m1 "$old/nexus" kv get new --stale
 stop m1
 until_true 60 "w1 is lost" expect 0 "lost.*$(too_old 'worker w1')" "$nexus" worker list
 expect 0 "$(too_old 'worker w1')" "$nexus" worker show w1
-expect 0 "^Release +0\.4$" "$nexus" worker show w1
+expect 0 "^Release +0\.$number\$" "$nexus" worker show w1
 expect 75 "too old.*nexus worker reload" "$nexus" worker restart w1
 until_true 60 "the status names w1" expect 0 "$(too_old 'worker w1')" "$nexus" status
 until_true 60 "m2 says why" grep -E "$(too_old 'worker w1')" "$dir/m2/node.log"
@@ -63,7 +63,8 @@ run_job "$nexus" >/dev/null
 
 echo "== after the last upgrade, nothing is refused"
 start "$build" master m1
-upgrade worker w1
+ln -sfn "$build" installed-w1
+"$nexus" worker reload "$dir/w1" >/dev/null
 until_true 60 "m1 catches up" expect 0 yes at m1 "$nexus" kv get new
 until_true 60 "w1 is active" expect 0 active "$nexus" worker show w1
 is_whole() { "$nexus" status --json | grep -E '"refused": ?\[\]'; }

@@ -1,17 +1,22 @@
 #!/usr/bin/env bash
-# A working cluster of each release is stopped, and starts with today's build. Nothing is lost, and its trainings continue.
-# FROM_RELEASE=COMMIT tries only that release.
+# A cluster of each release was stopped under load, and starts with today's build. Nothing is lost, and its trainings continue.
+# tests/releases/store-running has made the archives. FROM_RELEASE=COMMIT tries only that release.
 if [ -z "${FROM_RELEASE:-}" ]; then
-    for archive in "$(dirname "$0")"/../../releases/*/cluster.tar.xz; do
+    for archive in "$(dirname "$0")"/../../releases/*/running.tar.xz; do
         FROM_RELEASE=$(basename "$(dirname "$archive")") "$0" "$@" || exit
     done
     exit
 fi
 # shellcheck source=tests/topologies/upgrade.sh
 . "$(dirname "$0")/../upgrade.sh"
-has() { grep -qE "^$1: (.* )?$2( |\$)" "$root/tests/releases/$FROM_RELEASE/interface.txt"; }
+# shellcheck source=tests/releases/archive.sh
+. "$root/tests/releases/archive.sh"
+python_loads_library || { echo "skipped: Python cannot load a sanitized library"; exit 77; }
+PATH=$build/tests:$PATH
 
 steps_of() { "$nexus" job logs "$1" --rank "$2" | grep '^sample '; } # JOB RANK
+# output_of JOB RANK: since the upgrade. A rank restarts once more if its job learns the new release from the other rank.
+output_of() { for attempt in 1 2; do "$nexus" job logs "$1" --rank "$2" --attempt $attempt || true; done; }
 
 # expect_position JOB RANK SAMPLE COUNTED: the rank continues at that sample or later, with a model that has counted so many.
 # The first step of an elastic rank is void, and has the sample 0.
@@ -22,9 +27,6 @@ expect_position() {
     [[ $sample -ge $3 && $counted -ge $4 ]] || fail "$FROM_RELEASE: $1 begins anew: $("$nexus" job logs "$1" --rank "$2" | head -20)"
 }
 
-# The name of an elastic job's checkpoint begins with its batches.
-has_checkpoint() { find "$dir"/w?/tasks/"$1".* -name '*.state' -printf '%f\n' | awk -v least="$2" '$1 + 0 >= least { found = 1 } END { exit !found }'; }
-
 # expect_same_steps FILE FILE: the first has each step of the second. A training of 0.1.0 continues with another rounding.
 expect_same_steps() {
     awk 'NR == FNR { steps[$2] = $0; next }
@@ -34,38 +36,13 @@ expect_same_steps() {
 }
 
 echo "$FROM_RELEASE"
-start_release "$FROM_RELEASE"
-nexus=$old/nexus # today's command does not serve masters of every release
-fixed='' elastic=''
-if has nexus.torch diloco && python_loads_library; then
-    calm=$(learn_fixed /)
-    await_job "$calm"
-    # It waits in the middle of a cycle. If only one rank of 0.2.0 has reached an exchange, the other one's cycle can be lost.
-    fixed=$(learn_fixed "$work/hurry" 52)
-    if has job_spec.gang elastic; then elastic=$(learn_elastic "$work/hurry"); fi
-fi
-start_load
-until_true 120 "two checkpoints" has_passed 10
-for training in $fixed $elastic; do
-    for rank in 0 1; do until_true 120 "rank $rank of $training trains" has_counted "$training" $rank 48; done
-done
-for rank in ${fixed:+0 1}; do until_true 120 "rank $rank of $fixed waits" expect 0 "^sample $((52 + rank)) " steps_of "$fixed" "$rank"; done
-[ -z "$elastic" ] || until_true 240 "a checkpoint of $elastic" has_checkpoint "$elastic" 40
-reached=$(version)
-ended=$("$nexus" job list --json --phase succeeded | grep -oE '"id": ?"[a-z]+-[0-9]+"' | cut -d'"' -f4)
-for id in $ended; do "$nexus" job logs "$id" --rank 0 >"$id.log"; done
-
-# This is the order of the manual. Masters that see their workers stop give all ranks to the first worker that returns.
-stop "${masters[@]}"
-stop_writer
-stop "${workers[@]}"
-nexus=$build/nexus
-# The first release has saved no aggregators, and its programs must be compiled again.
+take_stored_port
+unpack "$root/tests/releases/$FROM_RELEASE/running.tar.xz"
+reached='' fixed='' elastic='' processor=''
+# shellcheck source=/dev/null
+. said/variables
 saved=$reached
-if [ "$FROM_RELEASE" = de08fde ]; then
-    saved=0
-    compile_rank "$build"
-fi
+[ "$FROM_RELEASE" != de08fde ] || saved=0 # it has saved no aggregators
 start_all "$build"
 
 finish_training
@@ -76,10 +53,13 @@ for rank in 0 1; do
         fail "$FROM_RELEASE: $job had reached version $reached: $("$nexus" job logs "$job")"
 done
 if [ -n "$fixed" ]; then
-    if [ "$FROM_RELEASE" = 7317fe0 ]; then expect_one_model "$fixed"; else expect_one_model "$fixed" "$(last_word "$calm" 0 hash 2)"; fi
+    bits=$(sed -n 's/^hash //p' said/calm.0)
+    [[ $FROM_RELEASE != 7317fe0 && $(uname -m) = "$processor" ]] || bits='' # with another rounding
+    expect_one_model "$fixed" "$bits"
     for rank in 0 1; do
+        [ "$FROM_RELEASE" != 7317fe0 ] || expect 0 'has converted its state' cat <(output_of "$fixed" $rank)
         expect_position "$fixed" $rank 8 8 # it repeats the steps since its snapshot
-        expect_same_steps <(steps_of "$calm" $rank) <(steps_of "$fixed" $rank)
+        expect_same_steps <(grep '^sample ' said/calm.$rank) <(steps_of "$fixed" $rank)
     done
 fi
 if [ -n "$elastic" ]; then
@@ -87,6 +67,8 @@ if [ -n "$elastic" ]; then
     expect_position "$elastic" 0 1 40 # it repeats the batches that were open at its checkpoint
     expect 0 'joins after ([4-9][0-9]|[0-9]{3,}) batches' "$nexus" job logs "$elastic" --rank 0
 fi
-for id in ${ended:?}; do "$nexus" job logs "$id" --rank 0 | diff "$id.log" - || fail "$FROM_RELEASE: the output of $id differs"; done
+for file in said/*.output; do
+    "$nexus" job logs "$(basename "$file" .output)" --rank 0 | diff "$file" - || fail "$FROM_RELEASE: $file differs"
+done
 check_command "$nexus" upgraded "$job"
 check_ledger "$build"
