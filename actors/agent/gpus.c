@@ -1,6 +1,7 @@
 /*  gpus - the I/O actor that finds the GPUs of this worker and watches them */
 #include "actors/agent/gpus.h"
 
+#include "actors/agent/compiler_probe.h"
 #include "actors/agent/cuda_probe.h"
 #include "actors/agent/gpu_table.h"
 #include "actors/agent/nvml_probe.h"
@@ -23,6 +24,8 @@ typedef struct {
     int64_t probe_due_ns;
     buffer_t sent;     /* the last gpu_states, encoded */
     char warning[500]; /* the last one that was logged */
+    compiler_lack_t lack;
+    bool can_compile;
 } gpus_t;
 
 static uint64_t count_allowed (const gpus_t *self)
@@ -243,6 +246,21 @@ static bool read_devices (gpus_t *self, context_t *ctx)
     return true;
 }
 
+static void check_compiler (gpus_t *self, context_t *ctx)
+{
+    const bool has_gpus = count_allowed (self) &&
+                          (self->has_driver ? gpu_table_count_usable (&self->table) : self->args->configured);
+    if (self->can_compile || !has_gpus || !self->args->package)
+        return;
+    const compiler_lack_t lack = compiler_probe_run (self->args->package, self->args->variables);
+    self->can_compile = !*lack.text;
+    if (self->can_compile && *self->lack.text)
+        log_info (context_log (ctx), COMPILER_RETURN);
+    else if (strcmp (lack.text, self->lack.text) != 0)
+        log_warning (context_log (ctx), COMPILER_LACKS, LOG_TEXT ("reason", lack.text));
+    self->lack = lack;
+}
+
 static void check (gpus_t *self, context_t *ctx)
 {
     if (!read_devices (self, ctx)) {
@@ -254,7 +272,12 @@ static void check (gpus_t *self, context_t *ctx)
             publish (self, ctx);
         run_probe (self, ctx);
     }
+    const bool is_first = !self->sent.size;
+    if (is_first) /* for the greeting, which waits for the GPUs */
+        check_compiler (self, ctx);
     publish (self, ctx);
+    if (!is_first)
+        check_compiler (self, ctx);
     context_after (ctx, MS_TO_NS (CHECK_MS), 0);
 }
 

@@ -8,6 +8,8 @@
     At the start, and when the GPUs change, it also tries CUDA (cuda_probe.h). That shows whether ranks
     can exchange tensors on each GPU, and by which names they find it (gpu_names.h).
 
+    It also warns if Triton cannot compile (compiler_probe.h), and looks again at each check until it can.
+
     Sends: gpu_states to "agent", after each change; gpu_samples to "memory_watch", after each check.
 */
 #pragma once
@@ -22,6 +24,8 @@ typedef struct {
     gpu_names_t *names;  /* gets them; or NULL */
     int limit_ms;        /* for an answer of NVML; 0: SELF_QUERY_MS */
     uint64_t part, parts; /* gpu_part and gpu_parts of the configuration; parts 0: all GPUs */
+    const char *package;        /* these two are for compiler_probe_run; NULL: it does not run */
+    record_strings_t variables;
 } gpus_args_t;
 
 extern const behaviour_t gpus_behaviour; /* "gpus" */

@@ -41,7 +41,8 @@ RECORD_DECLARE (main_process_ended, MAIN_PROCESS_ENDED)
     F (UINT, process, _, .since = 3, .doc = "That process; else 0.") \
     F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "It was a puller, and has got this image; else empty.") \
     F (BOOL, was_isolated, _, .since = 3, .doc = "It has seen only a part of the machine's files.") \
-    F (STRING, withheld, _, .since = 7, .max = 2047, .doc = "The names of the worker's variables that it has lacked.")
+    F (STRING, withheld, _, .since = 7, .max = 2047, .doc = "The names of the worker's variables that it has lacked.") \
+    F (BOOL, lacks_gpus, _, .since = 7, .doc = "It has failed because it cannot use the GPUs of this machine.")
 RECORD_DECLARE (process_ended, PROCESS_ENDED)
 /*  "process" to "executor": a preparer has reached another phase, or a program cannot use its GPUs. */
 #define PREPARATION_PHASE(F) \

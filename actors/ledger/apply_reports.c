@@ -113,6 +113,14 @@ static void move_task (application_t *self, task_t *task, const record_key_t *wo
                             task->strikes, run->worker_name));
 }
 
+/*  Returns true if the program has found that its machine lacks something (failures.h). */
+static bool is_lack (application_t *self, const task_state_t *report)
+{
+    return report->not_started && report->unrunnable && application_has_version (self, CLUSTER_VERSION_0_7);
+}
+
+static bool another_to_try (application_t *self, const job_state_t *state, const task_t *task, bool also_later);
+
 /*  Handles the failure of a rank: starts another attempt (failures.h says where), or ends the job if no
     attempts are left and the job needs the rank. An excused failure uses no attempt, but the next
     start waits longer, too. */
@@ -122,7 +130,8 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
     const bool not_started = report->not_started;
     const restart_policy_t *policy = &state->job.spec.restart;
     bool healthy = task_has_run_long (task, clock_ms);
-    task->failures += !report->excused;
+    const bool lacks = is_lack (self, report), counts = !report->excused && !lacks;
+    task->failures += counts;
     task->consecutive_failures = healthy ? 1 : task->consecutive_failures + 1;
     const char *reason = not_started             ? "StartFailed"
                          : report->setup_failed  ? REASON_SETUP_FAILED
@@ -138,15 +147,17 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
                        job_has_image (&state->job.spec);
     bool is_hopeless = lacks_image || (report->setup_failed && !report->excused && !is_optional &&
                                        !has_run (state));
+    /*  A training that has made progress waits for a machine, and so does a job for one that is away. */
+    is_hopeless |= lacks && !state->job.trained.progress && !another_to_try (self, state, task, true);
     bool is_refused = is_refusal (self, &state->job, report);
-    const remedy_t remedy = application_has_version (self, CLUSTER_VERSION_0_3)
+    const remedy_t remedy = application_has_version (self, CLUSTER_VERSION_0_3) && !lacks
                                 ? failures_take (state, task, report, healthy, failures)
                                 : REMEDY_RESTART;
     bool forgiven =
         failures <= policy->attempts && !is_hopeless && !is_refused && remedy != REMEDY_NONE;
     int64_t not_before_ms = clock_ms + job_backoff_ms (policy, task->consecutive_failures);
     if (task->runs.count)
-        task->runs.items[task->runs.count - 1].counted = !report->excused;
+        task->runs.items[task->runs.count - 1].counted = counts;
     if (forgiven)
         application_restart_together (self, state, not_before_ms);
     const char *ending =
@@ -173,9 +184,11 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
     else if (report->setup_failed && task->runs.count)
         message = arena_printf (&self->arena, "rank %" PRIu64 " on worker %s: %s", task->rank,
                                 task->runs.items[task->runs.count - 1].worker_name, task->reason);
-    const char *fatal = lacks_image ? message
-                        : forgiven  ? NULL
-                                    : application_explain_loss (self, state, task, message);
+    const bool lacks_machine =
+        lacks && is_hopeless && !gang_count (&state->job, state->tasks, state->task_count).running;
+    const char *fatal = lacks_image || lacks_machine ? message
+                        : forgiven                   ? NULL
+                                                     : application_explain_loss (self, state, task, message);
     if (fatal) {
         application_stop (self, state, JOB_FAILED, reason, fatal);
         return;
@@ -196,8 +209,8 @@ static void fail_task (application_t *self, job_state_t *state, task_t *task, in
 }
 
 /*  Returns true if another worker may run the rank, is large enough, and has not failed to start
-    the job. Ranks that restart together stay at one site. */
-static bool another_to_try (application_t *self, const job_state_t *state, const task_t *task)
+    the job. Ranks that restart together stay at one site. also_later: it need not be active now. */
+static bool another_to_try (application_t *self, const job_state_t *state, const task_t *task, bool also_later)
 {
     worker_t *workers, last = {.site = ""};
     size_t count;
@@ -208,7 +221,7 @@ static bool another_to_try (application_t *self, const job_state_t *state, const
         return false;
     }
     for (size_t i = 0; i < count; i++)
-        if (workers[i].state == WORKER_ACTIVE &&
+        if ((also_later || workers[i].state == WORKER_ACTIVE) &&
             (any_site || !strcmp (workers[i].site, last.site)) &&
             worker_has_features (&workers[i], &state->job.spec) &&
             workers[i].release >= state->job.release &&
@@ -227,9 +240,14 @@ static void fail_start (application_t *self, job_state_t *state, task_t *task, i
 {
     enum { TRIES_MAX = 32 }; /* a rank keeps only its last 64 runs */
     const task_run_t *runs;
-    if (task->runs.count)
+    const bool lacks = is_lack (self, report);
+    if (task->runs.count) {
         task->runs.items[task->runs.count - 1].not_started = true;
-    if (task_failed_starts (task, &runs) >= TRIES_MAX || !another_to_try (self, state, task)) {
+        task->runs.items[task->runs.count - 1].unrunnable = lacks;
+    }
+    if (lacks) /* the worker is tried again some time after this */
+        task->changed_clock_ms = clock_ms;
+    if ((!lacks && task_failed_starts (task, &runs) >= TRIES_MAX) || !another_to_try (self, state, task, false)) {
         fail_task (self, state, task, clock_ms, report);
         return;
     }

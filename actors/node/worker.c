@@ -15,6 +15,7 @@
 #include "actors/executor/resources/memory_watch.h"
 #include "actors/executor/process/process.h"
 #include "actors/executor/session/sessions.h"
+#include "actors/executor/settings/other_variables.h"
 #include "actors/executor/setup/trimmer.h"
 #include "actors/executor/stacks/inspector.h"
 #include "actors/meter/echo.h"
@@ -427,7 +428,10 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                .program = find_nexus (self, program_dir),
                                .names = gpu_names_new (),
                                .part = config->gpu_part,
-                               .parts = config->gpu_parts};
+                               .parts = config->gpu_parts,
+                               .package = program_dir_find_python (program_dir, &self->arena)};
+    if (self->agent.protection.isolated)
+        self->gpus.variables = other_variables_for_compiler (sandbox_view (self->sandbox), &self->arena);
     const bool limits_total = config->tasks.memory_limit == MEMORY_LIMIT_TOTAL;
     self->memory_watch = (memory_watch_args_t){.tasks = &config->tasks,
                                                .gpus = self->gpus.names,
@@ -453,7 +457,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     self->process.launch =
         (launch_config_t){.dir = config->dir,
                           .path = program_dir_for_path (program_dir, &self->arena),
-                          .python = program_dir_find_python (program_dir, &self->arena),
+                          .python = self->gpus.package,
                           .interface = found ? arena_strdup (&self->arena, interface) : NULL,
                           .endpoint = self->agent_endpoint,
                           .key = self->local_key.public_key,

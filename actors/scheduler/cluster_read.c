@@ -5,6 +5,7 @@
 */
 #include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/constraints.h"
+#include "actors/protocol/rules/failures.h"
 #include "actors/protocol/rules/gpu_range.h"
 #include "actors/scheduler/cluster_state.h"
 
@@ -500,7 +501,7 @@ static void note_site (const cluster_state_t *self, cluster_job_t *job)
 }
 
 /*  Notes which workers could not start a rank of the job. If no other worker could run it, all of
-    them may try again. */
+    them may try again. A lack uses no attempt, so only growth_retry_workers repeats that. */
 static int note_rejected (cluster_state_t *self, cluster_job_t *job)
 {
     const task_run_t *runs;
@@ -524,7 +525,7 @@ static int note_rejected (cluster_state_t *self, cluster_job_t *job)
                   worker_has_features (worker, &job->job.spec) && worker->release >= job->job.release &&
                   job_matches (&job->job.spec, worker->site, &worker->resources);
     }
-    job->rejected = others ? rejected : NULL;
+    job->rejected = others || job_has_met_lack (job->tasks, job->task_count) ? rejected : NULL;
     return rejected ? 0 : -1;
 }
 

@@ -2,6 +2,7 @@
 #include "actors/scheduler/gang_limits.h"
 
 #include "actors/protocol/rules/upgrade.h"
+#include "actors/protocol/rules/failures.h"
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/resources.h"
 
@@ -117,7 +118,8 @@ void gang_limits_set (const cluster_state_t *cluster, cluster_job_t *job)
     }
     job->one_site = true;
     /*  If no site is large enough without the workers that could not start it, they try again. */
-    if (job->site == CLUSTER_NO_SITE && job->rejected && !gang_limits_fit (cluster, job, false))
+    if (job->site == CLUSTER_NO_SITE && job->rejected && !job_has_met_lack (job->tasks, job->task_count) &&
+        !gang_limits_fit (cluster, job, false))
         job->rejected = NULL;
     try_unnamed_sites (cluster, job);
 }

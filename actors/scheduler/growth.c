@@ -1,6 +1,7 @@
 /*  growth - what elastic jobs get and give up while they run */
 #include "actors/scheduler/growth.h"
 
+#include "actors/protocol/rules/failures.h"
 #include "actors/protocol/rules/sizing.h"
 #include "actors/scheduler/choose_workers.h"
 #include "actors/scheduler/gang_limits.h"
@@ -103,6 +104,20 @@ static bool *find_broken_workers (growth_t *self, const cluster_job_t *job)
     for (size_t i = 0; broken && i < count; i++)
         broken[i] = strikes[i] >= STRIKES_MAX;
     return broken;
+}
+
+int64_t growth_retry_workers (cluster_state_t *cluster, int64_t clock_ms)
+{
+    growth_t self = {cluster, clock_ms, INT64_MAX, NULL};
+    for (size_t i = 0; i < cluster->job_count; i++) {
+        cluster_job_t *job = cluster->jobs[i];
+        bool is_due = job->waits && job->rejected && job_has_met_lack (job->tasks, job->task_count);
+        for (const task_t *task = job->tasks; is_due && task < job->tasks + job->task_count; task++)
+            is_due = !task_has_met_lack (task) || has_lasted (&self, task, RETRY_MS);
+        if (is_due)
+            job->rejected = NULL;
+    }
+    return self.next_ms;
 }
 
 static bool make_room_for_rank_0 (growth_t *self, const cluster_job_t *job, shrink_job_t *shrink)

@@ -20,6 +20,10 @@
 
 #include "actors/scheduler/decisions.h"
 
+/*  Lets a waiting job try the workers again that have lacked something for its GPUs some time ago: their owners may
+    have installed it. Call it before queue_plan. Returns as growth_plan. */
+int64_t growth_retry_workers (cluster_state_t *cluster, int64_t clock_ms);
+
 /*  Adds at most one decision for each job. Call it after queue_plan, with its cluster and its
     decisions. Returns when to plan again if nothing changes, by the cluster clock; or INT64_MAX. */
 int64_t growth_plan (cluster_state_t *cluster, int64_t clock_ms, arena_t *arena,

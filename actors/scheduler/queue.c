@@ -227,7 +227,8 @@ static const char *add_rejected (const planning_t *self, const cluster_job_t *jo
     size_t rejected = 0, closed = 0;
     for (size_t i = 0; i < job->task_count; i++) {
         size_t failed = task_failed_starts (&job->tasks[i], &runs);
-        why = failed ? runs[failed - 1].ending : why;
+        if (failed)
+            why = arena_printf (self->arena, "%s (on %s)", runs[failed - 1].ending, runs[failed - 1].worker_name);
     }
     for (size_t i = 0; i < self->cluster->worker_count; i++) {
         rejected += job->rejected && job->rejected[i];

@@ -237,6 +237,7 @@ static void plan (scheduler_t *self, context_t *ctx)
         return;
     arena_init (&arena, MEMORY_MAX, NULL, 0);
     complete_cluster (self, ctx);
+    plan_at (self, growth_retry_workers (&self->cluster, clock_ms));
     queue_plan (&self->cluster, &self->reservation, clock_ms, self->is_thorough ? SIZE_MAX : DEPTH,
                 &arena, decisions);
     if (self->is_thorough)

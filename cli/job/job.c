@@ -425,7 +425,8 @@ static bool print_gpu_fault (const job_detail_t *detail)
         const task_t *task = &detail->tasks.items[i];
         const char *fault = task->runs.count ? task->runs.items[task->runs.count - 1].gpu_fault : "";
         if (*fault) {
-            printable_print (stdout, "%-11srank %" PRIu64 ": %s\n", "Warning", task->rank, fault);
+            printable_print (stdout, "%-11srank %" PRIu64 " on worker %s: %s\n", "Warning", task->rank,
+                             task->runs.items[task->runs.count - 1].worker_name, fault);
             return true;
         }
     }

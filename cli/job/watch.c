@@ -347,7 +347,7 @@ void watch_show_failure (client_t *client, const job_detail_t *detail)
     size_t runs = task->runs.count;
     printable_print (stdout, "\nrank %" PRIu64 " failed on worker %s: %s\n", task->rank,
                      runs ? task->runs.items[runs - 1].worker_name : "", task->reason);
-    if (runs && !task->runs.items[runs - 1].not_started)
+    if (runs && task_run_has_begun (&task->runs.items[runs - 1]))
         last_lines_print (client, detail->job.id, task->rank, task->attempt, "");
 }
 

@@ -1,10 +1,13 @@
 /*  doctor - nexus doctor: checks whether this machine can join a cluster and train, or checks its GPUs */
+#include "actors/agent/compiler_probe.h"
+#include "actors/node/program_dir.h"
 #include "cli/client/printable.h"
 #include "cli/common/client_options.h"
 #include "cli/common/command.h"
 #include "cli/common/python_module.h"
 #include "cli/local/doctor_findings.h"
 
+#include <dlfcn.h>
 #include <jansson.h>
 #include <stdlib.h>
 #include <string.h>
@@ -114,6 +117,16 @@ static void check_workers (const host_port_t *master, findings_t *findings)
     options_destroy (&defaults);
 }
 
+/*  Loading the driver's library starts no GPU. */
+static void check_compiler (findings_t *findings)
+{
+    arena_t arena = {.limit = 0};
+    const char *package = program_dir_find_python (program_dir_find (&arena), &arena);
+    if (package && (!access ("/dev/kfd", F_OK) || dlopen ("libnvidia-ml.so.1", RTLD_LAZY)))
+        doctor_judge_compiler (compiler_probe_run (package, (record_strings_t){0}).text, findings);
+    arena_reset (&arena);
+}
+
 static int run_doctor (options_t *options)
 {
     host_port_t master;
@@ -129,6 +142,7 @@ static int run_doctor (options_t *options)
             "URL: expected the API of a master: https://HOST:PORT, HOST:PORT or HOST");
     doctor_survey (&master, &survey);
     doctor_judge (&survey, &findings);
+    check_compiler (&findings);
     if (findings.ready)
         check_workers (&master, &findings);
     if (options_flag (options, "json"))
@@ -145,7 +159,8 @@ const command_t command_doctor = {
     .details = "URL is the API of a master. HOST alone means port 7443, and https://HOST 443.\n"
                "The command needs no token, and ends within 15 s. It checks the name, the proxy,\n"
                "which protocols pass, the certificate, the round trip, the clock, the MTU, NAT,\n"
-               "the ports of a worker, BBR, and WSL. Each warning or failure has a remedy.\n"
+               "the ports of a worker, BBR, WSL, and with a GPU the C compiler. Each warning or\n"
+               "failure has a remedy.\n"
                "If you are logged in at URL, it then says which protection the workers have.\n"
                "\n"
                "With --gpus, it runs the CUDA kernels of Nexus, NCCL and short trainings on the\n"

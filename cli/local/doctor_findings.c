@@ -360,6 +360,18 @@ void doctor_judge (const doctor_survey_t *survey, findings_t *ret_findings)
     ret_findings->ready &= is_master (judge.api);
 }
 
+void doctor_judge_compiler (const char *lack, findings_t *findings)
+{
+    judge_t judge = {.check = "compiler", .findings = findings};
+    const char *remedy = strstr (lack, ": ");
+    if (!remedy) {
+        find (&judge, FINDING_OK, "no lack of a C compiler or of Python's headers was found");
+        return;
+    }
+    find (&judge, FINDING_WARNING, "%.*s, so torch.compile and TRL fail on the GPUs", (int)(remedy - lack), lack);
+    advise (&judge, "%s", remedy + 2);
+}
+
 /*  ---- the workers of the cluster ------------------------------------------------------------- */
 
 static bool are_alike (const protection_t *a, const protection_t *b)

@@ -26,6 +26,8 @@ typedef struct {
 } findings_t;
 
 void doctor_judge (const doctor_survey_t *survey, findings_t *ret_findings);
+/*  Appends the finding for a machine with a GPU. lack: as in a compiler_lack_t. */
+void doctor_judge_compiler (const char *lack, findings_t *findings);
 /*  Appends a finding for each group of workers with the same protection. None of them is a failure. list: NULL if
     it is not available. */
 void doctor_judge_workers (const worker_list_t *list, findings_t *findings);

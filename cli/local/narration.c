@@ -1,6 +1,7 @@
 /*  narration - says in plain sentences what a node does, for a person who watches its terminal */
 #include "cli/local/narration.h"
 
+#include "actors/agent/compiler_probe.h"
 #include "runtime/behaviour.h"
 #include "runtime/fnv.h"
 #include "runtime/record/units.h"
@@ -80,6 +81,8 @@ static void greet (const narration_t *self, const activity_t *now)
         say (self, "Jobs are not isolated: they can reach your files. The option --isolate prevents that.");
     if (*now->protection.gaps && (now->protection.isolated || !strstr (now->protection.gaps, "--isolate")))
         say (self, "The protection has gaps: %s", now->protection.gaps);
+    if (*self->lack)
+        say (self, "Warning: " COMPILER_LACKS ": %s", self->lack);
     say (self, "  To pause:  %s worker pause%s", self->command, self->options);
     say (self, "  To leave:  press Ctrl-C");
     say (self, "  Details:   %s worker status%s", self->command, self->options);
@@ -393,6 +396,7 @@ static const struct {
     {"this worker waits until its aggregators", true},
     {"this worker sends the end of its logs", true},
     {"the masters fit now", true},
+    {COMPILER_RETURN, true},
     {"this master waits to join", true},
     {"dropped a message", false},      /* nobody can act on it */
     {"this worker was removed from the cluster.", false}, /* the command ends with this error */
@@ -450,7 +454,9 @@ void narration_take_log (narration_t *self, int64_t now_ns, log_level_t level, c
             reason = field->text;
         else
             add_detail (&details, field);
-    if (is_due (self, now_ns, hash (FNV_EMPTY, message), hash (hash (FNV_EMPTY, reason), details.text)))
+    if (!self->has_greeted && !strcmp (message, COMPILER_LACKS))
+        (void)snprintf (self->lack, sizeof (self->lack), "%s", reason);
+    else if (is_due (self, now_ns, hash (FNV_EMPTY, message), hash (hash (FNV_EMPTY, reason), details.text)))
         say (self, "%s%c%s%s%s%s%s", labels[level], *labels[level] ? *message : toupper ((uint8_t)*message),
              message + 1, details.text, *details.text ? ")" : "", *reason ? ": " : ".", reason);
 }

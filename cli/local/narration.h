@@ -43,6 +43,7 @@ typedef struct {
 
     /*  What it has told. */
     bool has_greeted, is_paused, is_closing, is_unanswered;
+    char lack[200]; /* for the greeting: what the log has said about the compiler */
     uint64_t gpus;
     int64_t answered_ns;
     ARRAY (narrated_job_t) jobs;

@@ -76,6 +76,7 @@ def test_two_gpus_pass_and_the_report_admits_the_doubles(tmp_path: Path) -> None
         "NCCL 2.28.9",
         "PyTorch none",
         "GPU 1 Test double, 1 GiB",
+        "ok compiler Triton has a C compiler and Python's headers",
         "ok kernels each codec gives the same bits on 2 GPUs as on the processor",
         "ok NCCL 2 GPUs give the same sums as the processor",
         "skipped PyTorch python3 cannot import PyTorch: it is hidden",
@@ -107,7 +108,8 @@ def test_a_second_context_fails() -> None:
 
 
 def test_wrong_results_are_noticed(tmp_path: Path) -> None:
-    found = examine(tmp_path, "ok ok", 1, CUDA_DOUBLE_WRONG="1")
+    found = examine(tmp_path, "ok ok", 1, CUDA_DOUBLE_WRONG="1", CC="no-such-cc")
+    assert found["compiler"].startswith("warning: torch.compile and TRL will fail, because Triton cannot use")
     assert found["kernels"].startswith("failed: other bits than on the processor") and "int8" in found["kernels"]
     assert found["NCCL"] == "failed: the sums of the GPUs differ from those of the processor"
 

@@ -89,6 +89,7 @@ __version__, version, _C = "9.0", Module(cuda="14.0", hip=None), Module(_cuda_ge
 cuda = Module(is_available=lambda: _C._cuda_getDeviceCount() > 0, init=init, _is_in_bad_fork=bool, _lazy_call=id)
 """
 CAUSE = "PyTorch cannot use the GPUs: 9.0 needs CUDA 14.0, and the driver has 13.0"
+WARNING = f"Warning    rank 0 on worker w[12]: {CAUSE}"
 
 
 @pytest.fixture(scope="module")
@@ -128,7 +129,7 @@ def submit(cluster, program, **fields):
 def test_a_program_that_takes_the_processor_continues_with_a_warning(workers, tmp_path):
     job = submit(workers, f"torch.cuda.is_available()\nwhile not os.path.exists('{tmp_path}/end'): time.sleep(0.1)")
     try:
-        until(lambda: f"Warning    rank 0: {CAUSE}" in workers.nexus("job", "show", job))
+        until(lambda: re.search(WARNING, workers.nexus("job", "show", job)))
     finally:
         (tmp_path / "end").touch()
     assert workers.wait(job) == "succeeded"
@@ -138,7 +139,7 @@ def test_a_program_that_takes_the_processor_continues_with_a_warning(workers, tm
 def test_the_warning_outlasts_a_short_job(workers):
     job = submit(workers, "torch.cuda.is_available()")
     assert workers.wait(job) == "succeeded"
-    assert f"Warning    rank 0: {CAUSE}" in workers.nexus("job", "show", job)
+    assert re.search(WARNING, workers.nexus("job", "show", job))
 
 
 @pytest.mark.parametrize(
@@ -151,6 +152,7 @@ def test_a_program_that_needs_the_gpus_moves(workers, failure, moves):
     assert workers.wait(job) == "succeeded"
     first, second = json.loads(workers.nexus("job", "show", job, "--json"))["tasks"][0]["runs"]
     assert (first["worker_name"] != second["worker_name"]) == (CAUSE in first["ending"]) == moves
+    assert first["counted"] != moves
 
 
 # ---- the installed PyTorch -----------------------------------------------------------------------------------

@@ -48,6 +48,7 @@ typedef struct {
     bool breaks_ranks;   /* each fails at once */
     int exit_code;       /* of those */
     bool is_unrunnable;  /* their programs say so */
+    bool lacks_gpus;     /* ... and that this machine is the cause */
     uint64_t idle_ms;    /* that its running ranks report ... */
     bool is_blocked;     /* ... and this */
     bool keeps_ranks;    /* of elastic jobs: only rank 0 ends when the work is done */
@@ -394,7 +395,7 @@ static inline void world_report (world_t *self, const machine_t *machine)
                     key_of (process->phase == TASK_RUNNING ? 1000 + (unsigned)process->number : 0),
                 .reason = process->phase == TASK_FAILED ? "exited with code 1" : "",
                 .exit_code = process->phase == TASK_FAILED ? machine->exit_code : 0,
-                .not_started = process->not_started,
+                .not_started = process->not_started || (process->phase == TASK_FAILED && machine->lacks_gpus),
                 .release = process->release,
                 .memory_peak = process->phase == TASK_RUNNING ? self->jobs[process->job].peak : 0,
                 .model = process->phase == TASK_RUNNING && machine->features & WORKER_FEATURE_SIZING

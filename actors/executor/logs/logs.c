@@ -513,9 +513,9 @@ static void explain_end (logs_t *self, context_t *ctx, process_ended_t ended)
     const record_bytes_t end = {self->piece, read_end (self, &run)};
     const error_line_t line = error_line_find (end, ended.exit_code, ended.process);
     snprintf (reason, sizeof (reason), "%s", *ended.error ? ended.error : line.text);
-    if (ended.was_isolated)
+    if (ended.was_isolated && !ended.lacks_gpus)
         unshared_explain (self->args->view, end, reason, sizeof (reason));
-    if (ended.withheld)
+    if (ended.withheld && !ended.lacks_gpus)
         other_variables_explain (ended.withheld, end, reason, sizeof (reason));
     ended.error = reason;
     ended.unrunnable |= line.is_unrunnable;

@@ -425,6 +425,7 @@ static void end_task (process_t *self, context_t *ctx, size_t i)
         .rank = task->rank,
         .attempt = task->attempt,
         .unrunnable = lacks_gpus,
+        .lacks_gpus = lacks_gpus,
         .names_process = process >= 0,
         .process = process > 0 ? (uint64_t)process : 0,
         .image_digest = setup && setup->pulls && !task->exit_code ? setup->image_digest : "",

@@ -192,5 +192,7 @@ void run_take_ended (run_t *self, const process_ended_t *ended, char ret_how[RUN
     self->outcome = self->processes.is_interrupted ? TASK_STOPPED
                     : self->state.exit_code        ? TASK_FAILED
                                                    : TASK_SUCCEEDED;
+    /*  See "lacks" in failures.h. */
+    self->state.not_started = ended->lacks_gpus && self->outcome == TASK_FAILED && !self->state.out_of_memory;
     self->processes = (run_processes_t){0};
 }

@@ -90,6 +90,17 @@ const char *other_variables_give (const setting_t *setting, const recipient_t *j
     return are_paths ? select_paths (setting, job, arena) : NULL;
 }
 
+record_strings_t other_variables_for_compiler (const view_t *view, arena_t *arena)
+{
+    const recipient_t job = {.view = view};
+    /* NOLINTBEGIN(concurrency-mt-unsafe): no thread of a worker changes them */
+    const setting_t path = {"PATH", getenv ("PATH")}, compiler = {"CC", getenv ("CC")};
+    /* NOLINTEND(concurrency-mt-unsafe) */
+    const char *folders = select_paths (&path, &job, arena);
+    const char *values[] = {folders ? folders : "", compiler.value ? other_variables_give (&compiler, &job, arena) : NULL};
+    return (record_strings_t){arena_copy (arena, (const void *)values, sizeof (values)), values[1] ? 2 : 1};
+}
+
 /*  ---- failures ------------------------------------------------------------------------------- */
 
 static bool is_of_name (uint8_t letter)

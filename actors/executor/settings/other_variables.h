@@ -20,6 +20,9 @@ typedef struct {
     kind SETTING_UNKNOWN or SETTING_OF_LIBRARY. The arena must have no limit. */
 const char *other_variables_give (const setting_t *setting, const recipient_t *job, arena_t *arena);
 
+/*  Returns the worker's PATH, and its CC if there is one, as far as they serve a task with this view. */
+record_strings_t other_variables_for_compiler (const view_t *view, arena_t *arena);
+
 /*  If the output of a failed task, which is not trusted, mentions a variable that the task lacks, adds that to the
     text in reason. withheld: names with spaces between them. Thread-safe. */
 void other_variables_explain (const char *withheld, record_bytes_t output, char *reason, size_t size);

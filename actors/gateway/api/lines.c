@@ -6,6 +6,7 @@
     output of each rank.
 */
 #include "actors/gateway/api/handlers.h"
+#include "actors/protocol/rules/failures.h"
 
 #include <inttypes.h>
 #include <sodium.h>
@@ -125,7 +126,7 @@ static int decode_positions (call_t *call, reading_t *self, const char *text)
 static const task_run_t *find_run (const task_t *task, uint64_t attempt)
 {
     for (size_t i = 0; i < task->runs.count; i++)
-        if (task->runs.items[i].attempt >= attempt && !task->runs.items[i].not_started)
+        if (task->runs.items[i].attempt >= attempt && task_run_has_begun (&task->runs.items[i]))
             return &task->runs.items[i];
     return NULL;
 }
@@ -134,7 +135,7 @@ static const task_run_t *find_run (const task_t *task, uint64_t attempt)
 static const task_run_t *find_first_run (const lines_query_t *query, const task_t *task)
 {
     for (size_t i = task->runs.count; i-- > 0;)
-        if (!task->runs.items[i].not_started &&
+        if (task_run_has_begun (&task->runs.items[i]) &&
             (query->attempt < 0 || (int64_t)task->runs.items[i].attempt == query->attempt))
             return &task->runs.items[i];
     return NULL;

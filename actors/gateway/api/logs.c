@@ -3,6 +3,7 @@
     If the worker that ran the rank is gone, the output comes from this master's copy. */
 #include "actors/gateway/api/handlers.h"
 
+#include "actors/protocol/rules/failures.h"
 #include "runtime/record/units.h"
 
 #include <inttypes.h>
@@ -69,7 +70,7 @@ static int show_output (call_t *call)
 static int check_run (call_t *call, const task_t *task, const task_run_t *run, record_key_t *key)
 {
     worker_t worker;
-    if (run->not_started)
+    if (!task_run_has_begun (run))
         return nexus_error_set (&call->error, NEXUS_NOT_FOUND,
                                 "rank %" PRIu64 " could not start on worker %s: %s", task->rank,
                                 run->worker_name, run->ending);

@@ -158,7 +158,7 @@ const checkpoint_copy_t *job_find_checkpoint (const job_t *job, const task_t *ta
         return &tasks[saver].checkpoint;
     for (size_t i = task->runs.count; i-- > 0;) {
         const task_run_t *run = &task->runs.items[i];
-        if (run->attempt == task->attempt || run->not_started)
+        if (run->attempt == task->attempt || (run->not_started && !run->unrunnable))
             continue;
         *ret_replaces = !record_key_equal (&run->worker, &task->worker);
         break;

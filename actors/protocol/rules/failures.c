@@ -56,6 +56,21 @@ bool task_is_moving (const task_t *task)
     return task->runs.count && task->runs.items[task->runs.count - 1].moved;
 }
 
+bool task_has_met_lack (const task_t *task)
+{
+    const task_run_t *runs;
+    const size_t failed = task_failed_starts (task, &runs);
+    return failed && runs[failed - 1].unrunnable;
+}
+
+bool job_has_met_lack (const task_t *tasks, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        if (task_has_met_lack (&tasks[i]))
+            return true;
+    return false;
+}
+
 bool worker_mark_is_due (const worker_t *worker, int64_t clock_ms)
 {
     return worker->mark.due_clock_ms && worker->mark.due_clock_ms <= clock_ms;

@@ -8,6 +8,8 @@
     | then runs well on that other worker            | the first one is marked, and gets work last   |
     | cannot run (task_run.unrunnable)               | it moves at once: workers differ in software  |
     | cannot run twice in a row                      | it is not restarted                           |
+    | finds that its machine lacks something for     | as after a failed start, but without any      |
+    | the GPUs (not_started and unrunnable)          | attempt; the worker is tried again later      |
 
     Equal failures prove nothing, because a server may be away twice. So only a program that names an
     error in itself loses its restarts.
@@ -39,6 +41,15 @@ remedy_t failures_take (const job_state_t *state, task_t *task, const task_state
 bool task_has_run_long (const task_t *task, int64_t clock_ms);
 /*  Returns true if the rank has left a worker after failures, and has had no other one since. */
 bool task_is_moving (const task_t *task);
+/*  Returns true if the program of this run was started. Then it may have output and checkpoints. */
+static inline bool task_run_has_begun (const task_run_t *run)
+{
+    return !run->not_started || run->unrunnable;
+}
+/*  Returns true if the last run of the rank has found that its machine lacks something. */
+bool task_has_met_lack (const task_t *task);
+/*  The same for any rank of a job. */
+bool job_has_met_lack (const task_t *tasks, size_t count);
 bool worker_mark_is_due (const worker_t *worker, int64_t clock_ms);
 
 /* clang-format off */

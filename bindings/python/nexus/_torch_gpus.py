@@ -13,7 +13,9 @@ import ctypes
 import json
 import os
 import re
+import runpy
 import sys
+import traceback
 from contextlib import suppress
 from typing import Any
 
@@ -22,6 +24,8 @@ _ERRORS = (
     "not compiled with CUDA|NVIDIA driver|driver version is insufficient|No (CUDA|HIP) GPUs|no kernel image|"
     "invalid device function|NCCL built in|no GPUs found|attribute '_cuda_|No supported gpu backend|support bf16/gpu"
 )
+#: Parts of a traceback if Triton could not build a module. Inductor quotes those of its own processes.
+_BUILD_ERRORS = r"Failed to find C compiler|triton/(runtime|common)/build\.py|CalledProcessError.*(cuda|hip)_utils"
 
 
 def _read_driver() -> int:
@@ -85,6 +89,13 @@ def find_fault(torch: Any) -> str:
     return "it finds none"
 
 
+def _find_fatal_cause(torch: Any, error: BaseException) -> str:
+    """The error only says where to look. Returns an empty string if this machine is not its cause."""
+    if re.search(_BUILD_ERRORS, "".join(traceback.format_exception(type(error), error, error.__traceback__))):
+        return str(runpy.run_path(os.path.join(os.path.dirname(__file__), "_compiler.py"))["find_lack"]())
+    return find_mismatch(torch) if re.search(_ERRORS, str(error)) else ""
+
+
 def _report(cause: str, is_fatal: bool = False) -> None:
     """Of a rank's processes, only the first one reports, and those that end."""
     if not cause or os.environ.get("CUDA_VISIBLE_DEVICES", "")[:1] in ("", "-"):  # the program has hidden the GPUs
@@ -130,8 +141,8 @@ def watch(torch: Any) -> None:
 
     def explain_end() -> None:
         with suppress(Exception):
-            if re.search(_ERRORS, str(getattr(sys, "last_value", ""))):
-                _report(find_mismatch(torch), is_fatal=True)
+            if hasattr(sys, "last_value") and sys.last_value:
+                _report(_find_fatal_cause(torch, sys.last_value), is_fatal=True)
 
     for place in usual:
         replace(place)

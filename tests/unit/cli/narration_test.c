@@ -1,6 +1,7 @@
 /*  narration_test - what a terminal says about a worker, a cluster and a log */
 #include "cli/local/narration.h"
 
+#include "actors/agent/compiler_probe.h"
 #include "runtime/behaviour.h"
 
 #include <setjmp.h>
@@ -72,6 +73,7 @@ static void test_greets_once_it_knows_the_gpus (void **state)
     gpu_t gpus[] = {{.name = "RTX 3090", .fault = ""}, {.name = "RTX 3090", .fault = ""}};
     narration.shares = (record_strings_t){shares, 2};
     narration.has_greeted = now.knows_gpus = false;
+    narration_take_log (&narration, 0, LOG_LEVEL_WARNING, COMPILER_LACKS, &LOG_TEXT ("reason", "install gcc"), 1);
     expect ("", "Now: looking for GPUs");
     now.knows_gpus = now.protection.isolated = true;
     now.gpus = gpus;
@@ -79,6 +81,7 @@ static void test_greets_once_it_knows_the_gpus (void **state)
     expect ("This machine has joined the cluster at https://m1 as the worker pc.\n"
             "It offers 4 cores, 8.00 GiB of memory and 2 GPUs (RTX 3090) to the jobs of that cluster.\n"
             "Jobs are isolated: they see the system and Python, but none of your own files, except /data, /out:rw.\n"
+            "Warning: " COMPILER_LACKS ": install gcc\n"
             "  To pause:  ~/nexus worker pause --dir /w\n"
             "  To leave:  press Ctrl-C\n"
             "  Details:   ~/nexus worker status --dir /w\n"

@@ -61,9 +61,9 @@ class Report:
         levels = [finding["level"] for finding in self._all["findings"]]
         self._all["passed"] = passed = "failed" not in levels
         self._print("")
-        self._print(
-            f"Checks: {levels.count('ok')} ok, {levels.count('failed')} failed, {levels.count('skipped')} skipped."
-        )
+        counts = [f"{levels.count(level)} {level}" for level in ("ok", "failed", "skipped")]
+        warnings = levels.count("warning")
+        self._print(f"Checks: {', '.join(counts)}{f', {warnings} with a warning' * bool(warnings)}.")
         if self._all["doubles"]:
             self._print(DOUBLES)
         if self._as_json:

@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
 
+from nexus._compiler import find_lack
 from nexus._doctor.cluster import Cluster, Failure
 
 #: With two workers, one of the aggregators is on the other one. Only chunks for that one are encoded.
@@ -15,7 +16,7 @@ _AGGREGATION = {"shards": 2, "replicas": 1, "chunk_size": "16KiB", "codec": "non
 
 
 class Finding(NamedTuple):
-    level: Literal["ok", "failed", "skipped"]
+    level: Literal["ok", "warning", "failed", "skipped"]
     text: str
 
 
@@ -66,6 +67,12 @@ def check_torch(machine: Machine, cluster: Cluster) -> Finding:
     if machine.torch_lacks:
         return Finding("skipped" if machine.versions["PyTorch"] == "none" else "failed", machine.torch_lacks)
     return Finding("ok", "its build suits the driver and the GPUs")
+
+
+def check_compiler(machine: Machine, cluster: Cluster) -> Finding:
+    if lack := find_lack():
+        return Finding("warning", f"torch.compile and TRL will fail, because {lack}")
+    return Finding("ok", "Triton has a C compiler and Python's headers")
 
 
 def check_kernels(machine: Machine, cluster: Cluster) -> Finding:
@@ -209,6 +216,7 @@ TRAININGS = {
 }
 CHECKS: dict[str, Callable[[Machine, Cluster], Finding]] = {
     "PyTorch": check_torch,
+    "compiler": check_compiler,
     "kernels": check_kernels,
     "NCCL": check_nccl,
     "isolation": check_isolation,

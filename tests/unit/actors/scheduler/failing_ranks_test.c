@@ -339,6 +339,103 @@ static void test_a_worker_that_lacks_a_module_uses_up_two_ranks_at_most (void **
     assert_int_equal (job->state.job.phase, JOB_RUNNING);
 }
 
+static void set_lack (machine_t *machine, bool lacks)
+{
+    machine->breaks_ranks = machine->is_unrunnable = machine->lacks_gpus = lacks;
+}
+
+static void expect_no_restart_used (const world_job_t *job)
+{
+    for (size_t i = 0; i < job->state.task_count; i++) {
+        assert_int_equal (job->state.tasks[i].failures, 0);
+        assert_int_not_equal (job->state.tasks[i].phase, TASK_FAILED);
+    }
+}
+
+static void test_a_rank_leaves_a_machine_that_lacks_a_compiler (void **state)
+{
+    (void)state;
+    world_job_t *job = start (3, world_spec (2, 0));
+    set_lack (&w[1], true);
+    world_run (&world, 10);
+    assert_string_equal (runs (job, 1), "12");
+    expect_no_restart_used (job);
+    finish (job);
+}
+
+static void wait_for_compiler (job_spec_t spec)
+{
+    world_job_t *job = start (2, spec);
+    set_lack (&w[1], true);
+    world_run (&world, 700);
+    assert_string_equal (runs (job, 1), "111");
+    EXPECT_MESSAGE (job, arena_printf (&world.ledger.arena, "(on %s)", w[1].name));
+    set_lack (&w[1], false);
+    world_run (&world, 300);
+    assert_int_equal (job->state.job.phase, JOB_RUNNING);
+    expect_no_restart_used (job);
+}
+
+static void test_a_fixed_job_names_the_machine_and_tries_it_again (void **state)
+{
+    (void)state;
+    wait_for_compiler (world_spec (2, 0));
+}
+
+static void test_ranks_that_restart_together_try_it_again (void **state)
+{
+    (void)state;
+    wait_for_compiler (torchrun_spec (2));
+}
+
+static void test_an_elastic_job_trains_without_that_machine (void **state)
+{
+    (void)state;
+    const world_job_t *job = start (2, world_spec (1, 4));
+    set_lack (&w[0], true); /* that of rank 0 */
+    world_run (&world, 1000);
+    size_t count = 0;
+    for (size_t i = 0; i < job->state.task_count; i++)
+        count += job->state.tasks[i].runs.count;
+    assert_in_range (count, 4, 10);
+    assert_int_equal (job->state.job.phase, JOB_RUNNING);
+    assert_int_equal (job->state.tasks[0].phase, TASK_RUNNING);
+    set_lack (&w[0], false);
+    world_run (&world, 310);
+    assert_int_equal (gang_count (&job->state.job, job->state.tasks, 4).running, 2);
+    expect_no_restart_used (job);
+}
+
+static void test_a_job_fails_at_once_if_all_machines_lack_it (void **state)
+{
+    (void)state;
+    world_add_worker (&world, 1);
+    world_add_worker (&world, 1);
+    set_lack (&w[0], true);
+    set_lack (&w[1], true);
+    const job_spec_t specs[] = {world_spec (1, 0), world_spec (2, 0), torchrun_spec (2), world_spec (1, 2)};
+    for (size_t i = 0; i < sizeof (specs) / sizeof (*specs); i++) {
+        const world_job_t *job = start (0, specs[i]);
+        world_run (&world, 20);
+        assert_int_equal (job->state.job.phase, JOB_FAILED);
+        EXPECT_MESSAGE (job, "no worker could start rank");
+    }
+}
+
+static void test_a_job_waits_for_a_good_machine_that_is_away (void **state)
+{
+    (void)state;
+    const world_job_t *job = start (2, world_spec (1, 0));
+    set_lack (&w[1], true);
+    world_hear (&world, &w[0], WORKER_LOST);
+    world_run (&world, 600);
+    assert_in_range (job->state.tasks[0].runs.count, 3, 20);
+    world_hear (&world, &w[0], WORKER_ACTIVE);
+    world_run (&world, 100);
+    assert_int_equal (job->state.job.phase, JOB_RUNNING);
+    expect_no_restart_used (job);
+}
+
 static void test_a_refusal_ends_any_job (void **state)
 {
     (void)state;
@@ -518,6 +615,12 @@ int main (void)
         TEST (test_a_program_that_cannot_run_is_tried_twice),
         TEST (test_a_module_that_one_worker_lacks_is_no_fault),
         TEST (test_a_worker_that_lacks_a_module_uses_up_two_ranks_at_most),
+        TEST (test_a_rank_leaves_a_machine_that_lacks_a_compiler),
+        TEST (test_a_fixed_job_names_the_machine_and_tries_it_again),
+        TEST (test_ranks_that_restart_together_try_it_again),
+        TEST (test_an_elastic_job_trains_without_that_machine),
+        TEST (test_a_job_fails_at_once_if_all_machines_lack_it),
+        TEST (test_a_job_waits_for_a_good_machine_that_is_away),
         TEST (test_a_refusal_ends_any_job),
         TEST (test_a_finishing_job_names_its_idle_rank_0),
         TEST (test_a_fixed_job_says_for_whom_its_ranks_wait),
