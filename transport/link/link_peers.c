@@ -123,7 +123,8 @@ void peer_forget (link_t *self, peer_t *peer)
 peer_event_t peer_event_of (const peer_t *peer)
 {
     const connection_t *route = peer->route ? peer->route : &peer->in;
-    const way_name_t *way = route == &peer->out ? &peer->dial->dialer.way : &(way_name_t){0};
+    static const way_name_t no_way;
+    const way_name_t *way = route == &peer->out ? &peer->dial->dialer.way : &no_way;
     return (peer_event_t){
         .node = peer->key,
         .role = (int)peer->entry.role,

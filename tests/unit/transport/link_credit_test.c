@@ -51,7 +51,7 @@ static void a_slow_actor_stops_the_sender_and_loses_nothing (void **state)
     master.seen.stands_still = true;
     for (uint64_t i = 0; i < COUNT; i++)
         node_send (&worker, &master, &ping_record, &(ping_t){i, {data, CHUNK}}, NULL);
-    assert_true (WAIT_FOR (count_messages (&master, in) >= DECODED / 2, WAIT_MS));
+    assert_true (WAIT_FOR (count_messages (&master, in) >= DECODED / 2.0, WAIT_MS));
     assert_false (WAIT_FOR (count_messages (&worker, out) == COUNT, 1000));
     assert_true (count_messages (&master, in) <= DECODED + 2);
     master.seen.stands_still = false;
@@ -72,7 +72,7 @@ static void a_lane_does_not_overflow_the_mailbox_of_a_slow_actor (void **state)
         payload_t *payload = payload_new (data, MIB, NULL, NULL);
         node_send (&worker, &master, &chunk_record, &(chunk_t){0}, &payload);
         if (i % 100 == 99) /* so that they do not pile up in the lane's own mailbox */
-            assert_true (WAIT_FOR (count_messages (&master, in) >= i / 2, WAIT_MS));
+            assert_true (WAIT_FOR (count_messages (&master, in) >= i / 2.0, WAIT_MS));
     }
     assert_false (WAIT_FOR (count_messages (&master, in) > DECODED + 2, 1000));
     master.seen.stands_still = false;

@@ -25,7 +25,7 @@ static int count_warnings (role_t role)
 
     int drops = 0, warnings = 0;
     char line[1000];
-    rewind (node.log_file);
+    assert_int_equal (fseek (node.log_file, 0, SEEK_SET), 0);
     while (fgets (line, sizeof line, node.log_file)) {
         drops += strstr (line, "dropped a message") != NULL;
         warnings += strstr (line, "level=warning") != NULL;
