@@ -77,8 +77,8 @@ def wait_for_end(job):
 
 
 def find_error(log):
-    """Returns the last line that looks like the cause of a failure."""
-    return (re.findall(r"^.*(?:Error|Exception|Refusal|error:).*$", log, re.MULTILINE) or [log[-200:]])[-1][:250]
+    """Returns the last line that looks like an exception."""
+    return (re.findall(r"^(?:\[rank\d+\]: )?(?:\w+\.)*[A-Z]\w+: .*$", log, re.MULTILINE) or [log[-200:]])[-1][:250]
 
 
 @contextmanager

@@ -19,7 +19,7 @@ def _read_result(log):
 
 
 def _count_cpu_seconds():
-    nodes = [one for one in psutil.Process().children(recursive=True) if one.name() == "nexus"]
+    nodes = [psutil.Process(int(lock.read_text())) for lock in Path(os.environ["NEXUS_DIR"]).glob("*/node.lock")]
     return sum(sum(node.cpu_times()[:2]) for node in nodes)
 
 
