@@ -127,7 +127,7 @@ def walk(value: Any, skipped_ids: set[int]) -> Iterator[Any]:
 def count_writes(value: Any) -> int:
     """Returns how often a tensor was changed in place. Other values and inference tensors have no such count: 0."""
     if is_a(value, torch.Tensor) and not value.is_inference():
-        return value._version
+        return int(value._version)
     return 0
 
 

@@ -277,8 +277,8 @@ class ScriptVariables:
             return False
         return key in saved.changed or not _is_same(present, self._initial_numbers.get(key))
 
-    def _restore_module(self, present: Any, state: dict[str, Any]) -> torch.nn.Module | None:
-        """Loads a copy of the model, and returns it. It makes the copy if the script has not done so yet."""
+    def _restore_module(self, present: Any, state: dict[str, Any]) -> Any:
+        """Loads a copy of the model, and returns it or None. It makes the copy if the script has not done so yet."""
         if present is None:
             original = next((model for model in self._models if model.state_dict().keys() == state.keys()), None)
             present = copy.deepcopy(original)
