@@ -3,7 +3,6 @@
 import random
 import struct
 
-import pytest
 import torch
 
 from nexus.torch.core.rank import table
