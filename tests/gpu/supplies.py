@@ -8,7 +8,7 @@ import sys
 import tarfile
 import tempfile
 import zipfile
-from importlib.metadata import distribution
+from importlib.metadata import distributions
 from pathlib import Path
 
 import assets
@@ -30,13 +30,18 @@ LEFT_OUT = re.compile(r".*\.pyc|\.\./.*|bitsandbytes/libbitsandbytes_(?!cpu|cuda
 
 
 def add_needed(requirement, found):
-    """Adds the package to a dict by name, and all that it needs."""
+    """Adds the package to a dict by name, and all that it needs. One that only older Pythons need is None."""
     name = canonicalize_name(requirement.name)
     if name in (*LARGE, *UNUSED) or (name in found and not requirement.extras):
         return
-    found[name] = distribution(name)
-    for needed in map(Requirement, found[name].requires or ()):
-        if not needed.marker or any(needed.marker.evaluate({"extra": one}) for one in ("", *requirement.extras)):
+    package = found[name] = next(iter(distributions(name=name)), None)
+    settings = [
+        {"extra": extra, "python_version": python, "python_full_version": f"{python}.9"}
+        for extra in ("", *requirement.extras)
+        for python in PYTHONS
+    ]
+    for needed in map(Requirement, (package and package.requires) or ()):
+        if not needed.marker or any(map(needed.marker.evaluate, settings)):
             add_needed(needed, found)
 
 
@@ -63,7 +68,9 @@ def add_wheels(packages, folder):
     """A package that suits each Python is taken as it is installed. The others are downloaded for each Python."""
     others = []
     for name, package in packages.items():
-        if tag := re.search(r"^Tag: (py3-none\S*|cp3(\d|10)-abi3\S*)", package.read_text("WHEEL"), re.MULTILINE):
+        if not package:
+            others.append(name)
+        elif tag := re.search(r"^Tag: (py3-none\S*|cp3(\d|10)-abi3\S*)", package.read_text("WHEEL"), re.MULTILINE):
             files = ((str(file), file.read_binary()) for file in package.files if not LEFT_OUT.fullmatch(str(file)))
             store(folder / f"{name.replace('-', '_')}-{package.version}-{tag[1]}.whl", files)
         else:
