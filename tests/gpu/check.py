@@ -4,6 +4,7 @@ import ctypes
 import importlib
 import importlib.util
 import os
+import re
 import shutil
 import signal
 import sys
@@ -16,7 +17,7 @@ PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 STOP_SIGNALS = signal.SIGTERM, signal.SIGINT, signal.SIGHUP
 
 
-def judge(name):
+def judge(name, logs):
     from cluster import HAS_GPU
 
     check = CHECKS[name]
@@ -25,7 +26,8 @@ def judge(name):
         if check.needs_gpu and not HAS_GPU:
             raise Skipped("no GPU")
         if missing := [one for one in dict.fromkeys(check.needs) if not importlib.util.find_spec(one)]:
-            raise Skipped(f"the machine lacks {', '.join(missing)}; install.log says why")
+            lacks = re.findall(r"No matching distribution found for (\S+)", (logs.parent / "install.log").read_text())
+            raise Skipped(f"cannot install {', '.join(missing)}: the machine lacks {', '.join(dict.fromkeys(lacks))}")
         return "passed", getattr(importlib.import_module(module), function)(name.partition(".")[2])
     except Skipped as reason:
         return "skipped", reason
@@ -68,7 +70,7 @@ def main(name, logs, folder):
     )
     from cluster import kill_descendants
 
-    verdict, text = judge(name)
+    verdict, text = judge(name, logs)
     for number in STOP_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
     kill_descendants(os.getpid())

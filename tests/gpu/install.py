@@ -1,11 +1,11 @@
 """Installs the archive's Nexus into a new virtual environment, which also sees the packages of this Python."""
 
 import os
+import shutil
 import site
 import subprocess
 import sys
 import sysconfig
-import tarfile
 import venv
 from importlib.metadata import distributions
 from pathlib import Path
@@ -19,8 +19,7 @@ LIBRARIES = (
 def install(top, folder, is_needed):
     """Returns the variables of a shell in that environment. pip writes into install.log beside the folder."""
     for path in top.glob("*.tar.xz"):
-        with tarfile.open(path) as archive:
-            archive.extractall(folder, filter="data")
+        shutil.unpack_archive(path, folder)
     home = folder / "env"
     venv.create(home, symlinks=True)
     packages = Path(sysconfig.get_path("purelib", vars={"base": home}))
@@ -30,7 +29,7 @@ def install(top, folder, is_needed):
         **os.environ,
         "PATH": f"{home / 'bin'}:{os.environ['PATH']}",
         "PIP_NO_INDEX": "1",
-        "PIP_FIND_LINKS": str(folder / "wheels"),
+        "PIP_FIND_LINKS": (folder / "wheels").as_uri(),  # pip splits a path at its spaces
         "PIP_DISABLE_PIP_VERSION_CHECK": "1",
     }
     pip = [home / "bin/python3", next(folder.glob("wheels/pip-*")) / "pip", "install", "--no-compile"]

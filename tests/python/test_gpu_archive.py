@@ -33,6 +33,7 @@ def read_table(run):
 
 
 def test_a_page_and_a_loop_pass(top, tmp_path):
+    tmp_path /= "my logs"
     run = start(top, tmp_path, "readme", "loops.synchronous")
     assert read_table(run) == {"readme": "passed", "loops.synchronous": "passed"} and run.returncode == 0
     assert "RESULT" in next(tmp_path.glob("*/loops.synchronous/fixed-1-rank-1.1.log")).read_text()
