@@ -100,7 +100,7 @@ def check_misuse(group: nexus.Group) -> None:
 
 def merge_models(codecs: list[str]) -> None:
     group = nexus.join()
-    assert (group.min_ranks, group.has_old_worker, group.codec) == (0, False, "auto")
+    assert (group.min_ranks, group.codec) == (0, "auto")
     check_nesterov(group)
     for codec in codecs:
         check_codec(group, codec)

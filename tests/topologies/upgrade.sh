@@ -142,12 +142,11 @@ jobs_of() { "$nexus" job list --json --endpoint "$(endpoint "$1")" | sed -E 's/"
 # ---- trainings with PyTorch, of tests/releases/release_trainer.py
 
 samples=1200
-rank_python= # the folder with the package of the ranks; empty: that of their worker
 learn() { # NAME GANG HURRY_FILE [HOLD_SAMPLE]
     "$old/nexus" job submit - <<YAML
 name: $1
 command: [release_trainer.py, "$samples", "1", $3, every=4, codec=none, outer_lr=0.8, outer_momentum=0.5]
-env: {HOLD_SAMPLE: "${4:-$samples}", PYTHONDONTWRITEBYTECODE: "1"${rank_python:+, PYTHONPATH: $rank_python}}
+env: {HOLD_SAMPLE: "${4:-$samples}", PYTHONDONTWRITEBYTECODE: "1"}
 gang: {$2}
 resources: {cpu: 0.1}
 aggregation: {shards: 2}
