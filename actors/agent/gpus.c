@@ -272,11 +272,12 @@ static void check (gpus_t *self, context_t *ctx)
             publish (self, ctx);
         run_probe (self, ctx);
     }
-    const bool is_first = !self->sent.size;
-    if (is_first) /* for the greeting, which waits for the GPUs */
+    /*  The greeting waits for GPUs that must be found. Those that are only configured are offered at once. */
+    const bool is_for_greeting = !self->sent.size && self->has_driver;
+    if (is_for_greeting)
         check_compiler (self, ctx);
     publish (self, ctx);
-    if (!is_first)
+    if (!is_for_greeting)
         check_compiler (self, ctx);
     context_after (ctx, MS_TO_NS (CHECK_MS), 0);
 }
