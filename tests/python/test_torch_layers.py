@@ -231,10 +231,14 @@ def test_saved_state_is_typed():
 
 
 def test_no_branch_reads_the_text_of_an_error():
-    """This rule holds for the whole package."""
+    """This rule holds for the whole package, except the one file that explains the failures of PyTorch and Triton.
+
+    Their errors have no classes of their own. There the text only chooses which check of the machine runs.
+    """
     tests = [
         (file.name, ast.unparse(node.test))
         for file in PACKAGE.parent.rglob("*.py")
+        if file.name != "_torch_gpus.py"
         for node in ast.walk(ast.parse(file.read_text()))
         if isinstance(node, (ast.If, ast.IfExp, ast.While))
     ]
