@@ -373,7 +373,7 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
         if (!application_has_version (self, CLUSTER_VERSION_0_7)) {
             if (report->release && report->release < state->job.oldest_release)
                 state->job.oldest_release = report->release;
-        } else if (upgrade_is_due (&state->job, report->release))
+        } else
             application_upgrade (self, state, task, report->release);
         if (task_has_run_long (task, clock_ms))
             application_judge_suspect (self, state, task);

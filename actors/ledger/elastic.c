@@ -38,32 +38,52 @@ const char *application_describe_yield (application_t *self, const task_t *task)
                                task->yields_to);
 }
 
-void application_upgrade (application_t *self, job_state_t *state, const task_t *newer,
-                          uint64_t release)
+static uint64_t find_worker_release (application_t *self, const task_t *task)
+{
+    worker_t worker;
+    return application_get (self, LEDGER_WORKERS, ledger_key_node (&task->worker), &worker) ? worker.release : 0;
+}
+
+/*  stays: a rank that has the release already, or NULL. */
+static void restart_with_release (application_t *self, job_state_t *state, uint64_t release, const task_t *stays,
+                                  const char *cause)
 {
     job_t *job = &state->job;
-    worker_t worker;
-    /*  The library may be installed on a worker that has not restarted. */
-    const bool stays =
-        application_get (self, LEDGER_WORKERS, ledger_key_node (&newer->worker), &worker) &&
-        worker.release >= release;
-    application_add_event (
-        self, EVENT_JOB, job->id, -1, record_choice_name (&job_phase_choices, job->phase),
-        arena_printf (&self->arena,
-                      "rank %" PRIu64 " has started with Nexus 0.%" PRIu64 ", so the other ranks "
-                      "save, and start again with that release; this uses no attempt",
-                      newer->rank, release));
+    application_add_event (self, EVENT_JOB, job->id, -1, record_choice_name (&job_phase_choices, job->phase),
+                           arena_printf (&self->arena, "%s save, and start again with that release; this uses no attempt",
+                                         cause));
     application_restart_together (self, state, 0);
     job->release = release;
     job->epoch++;
     for (task_t *task = state->tasks; task < state->tasks + state->task_count; task++) {
-        if (!task_is_placed (task) || task->finishing || (task == newer && stays))
+        if (!task_is_placed (task) || task->finishing || task == stays)
             continue;
         task->leaving = true;
         task->yields_to = UPGRADE_YIELDS_TO;
         task->reason = UPGRADE_RANK_RESTARTS;
         application_put_task (self, task);
     }
+}
+
+void application_upgrade (application_t *self, job_state_t *state, const task_t *reporter, uint64_t release)
+{
+    if (upgrade_is_due (&state->job, release)) {
+        /*  The library may be installed on a worker that has not restarted. */
+        const task_t *stays = find_worker_release (self, reporter) >= release ? reporter : NULL;
+        restart_with_release (self, state, release, stays,
+                              arena_printf (&self->arena, "rank %" PRIu64 " has started with Nexus 0.%" PRIu64
+                                            ", so the other ranks", reporter->rank, release));
+        return;
+    }
+    const uint64_t offered = find_worker_release (self, reporter);
+    if (!upgrade_is_offered (&state->job, release, offered))
+        return;
+    for (const task_t *task = state->tasks; task < state->tasks + state->task_count; task++)
+        if (task_is_placed (task) && find_worker_release (self, task) < offered)
+            return;
+    restart_with_release (self, state, offered, NULL,
+                          arena_printf (&self->arena, "all workers of the job have Nexus 0.%" PRIu64 ", so its ranks",
+                                        offered));
 }
 
 void application_leave (application_t *self, job_state_t *state, task_t *task)

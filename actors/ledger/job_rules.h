@@ -28,9 +28,8 @@ void application_free_port (application_t *self, job_t *job);
 
 /*  Returns why a rank with yields_to leaves. */
 const char *application_describe_yield (application_t *self, const task_t *task);
-/*  Gives a job of any kind the release of this running rank, and stops the other ranks (upgrade.h). */
-void application_upgrade (application_t *self, job_state_t *state, const task_t *newer,
-                          uint64_t release);
+/*  Upgrades a job of any kind if the report of this running rank calls for that (upgrade.h). release: of its library. */
+void application_upgrade (application_t *self, job_state_t *state, const task_t *reporter, uint64_t release);
 /*  Takes the worker from a leaving rank of any job, which has stopped now. */
 void application_leave (application_t *self, job_state_t *state, task_t *task);
 /*  Returns why the job fails, now that this rank has no restart left: message, or more. Returns NULL

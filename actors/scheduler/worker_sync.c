@@ -164,13 +164,27 @@ static bool is_new_step (const job_t *job, const trained_t *report, int64_t cloc
                                            : trained_is_due (&job->trained, report, clock_ms);
 }
 
-static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
+/*  Returns true if the ledger would upgrade the job for this report, because all its workers are newer than the rank. */
+static bool asks_for_upgrade (const cluster_state_t *cluster, const cluster_job_t *job, const cluster_worker_t *worker,
+                              const task_state_t *state)
+{
+    if (!upgrade_is_offered (&job->job, state->release, worker->worker.release))
+        return false;
+    for (const task_t *task = job->tasks; task < job->tasks + job->task_count; task++) {
+        const cluster_worker_t *other = task_is_placed (task) ? cluster_find_worker (cluster, &task->worker) : worker;
+        if (!other || other->worker.release < worker->worker.release)
+            return false;
+    }
+    return true;
+}
+
+static bool is_new_task_state (const cluster_state_t *cluster, const cluster_job_t *job, const cluster_worker_t *worker,
                                const task_state_t *state, int64_t clock_ms)
 {
     if (!job || state->rank >= job->task_count)
         return false;
     const task_t *task = &job->tasks[state->rank];
-    if (!record_key_equal (&task->worker, &peer->key) || task->attempt != state->attempt ||
+    if (!record_key_equal (&task->worker, &worker->worker.key) || task->attempt != state->attempt ||
         !task_is_placed (task))
         return false;
     if (job_image_takes_digest (&job->job, state->image_digest))
@@ -184,7 +198,7 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
                (!record_key_is_zero (&task->suspect) && task_has_run_long (task, clock_ms)) ||
                model_size_has_news (&job->job.model, &state->model) ||
                is_new_step (&job->job, &state->trained, clock_ms) ||
-               upgrade_is_due (&job->job, state->release) ||
+               upgrade_is_due (&job->job, state->release) || asks_for_upgrade (cluster, job, worker, state) ||
                (task->runs.count &&
                 (state->memory_peak > task_memory_peak (task) ||
                  task_state_has_gpu_news (state, &task->runs.items[task->runs.count - 1])));
@@ -288,7 +302,7 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
         if (job && state.rank < job->task_count && job->tasks[state.rank].lost &&
             state.phase == TASK_RUNNING)
             state.reason = job->tasks[state.rank].reason;
-        if (!is_new_task_state (job, peer, &state, clock_ms))
+        if (!is_new_task_state (cluster, job, worker, &state, clock_ms))
             continue;
         if (state.phase == TASK_FAILED &&
             hang_precedes_failure (&job->job, job->tasks, job->task_count, state.rank)) {

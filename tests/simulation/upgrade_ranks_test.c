@@ -102,8 +102,8 @@ static void the_ranks_restart_together_when_one_gets_the_new_library (void **sta
     for (size_t kind = 0; kind < 3; kind++) {
         begin (CLUSTER_VERSION, "ooo", specs[kind]);
         run (10);
-        for (size_t i = 0; i < 3; i++)
-            install (&world.workers[i]);
+        install (worker_of (1));
+        install (worker_of (2));
         run (60);
         expect_ranks (3, 0, 0);
         const machine_t *first = worker_of (0);
@@ -111,6 +111,8 @@ static void the_ranks_restart_together_when_one_gets_the_new_library (void **sta
         /*  It must not get the places of the ranks that stop. */
         const world_job_t *other = kind == 1 ? NULL : world_submit (&world, world_spec (1, 0), 9);
         kill_ranks (worker_of (1));
+        run (1);
+        install (worker_of (0));
         run (60);
         expect_ranks (0, 3, 1);
         assert_ptr_equal (worker_of (0), first);
@@ -118,6 +120,26 @@ static void the_ranks_restart_together_when_one_gets_the_new_library (void **sta
         assert_string_equal (job->state.tasks[0].runs.items[0].ending,
                              kind == 2 ? ENDING_WITH_OTHERS : UPGRADE_RANK_RESTARTS);
         assert_true (!other || other->state.job.phase == JOB_QUEUED);
+        world_clear (&world);
+    }
+}
+
+static void the_ranks_restart_together_when_all_their_workers_are_upgraded (void **state)
+{
+    (void)state;
+    job_spec_t specs[] = {world_spec (3, 0), world_spec (1, 3), world_spec (3, 0)};
+    specs[2].restart.attempts = 0; /* its program may not survive a restart */
+    for (size_t kind = 0; kind < 3; kind++) {
+        begin (CLUSTER_VERSION, "oooo", specs[kind]);
+        run (10);
+        for (size_t rank = 0; rank < 3; rank++) {
+            expect_ranks (3, 0, 0);
+            install (worker_of (rank));
+            run (60);
+        }
+        expect_ranks (kind == 2 ? 3 : 0, kind == 2 ? 0 : 3, 0);
+        for (size_t rank = 0; rank < 3; rank++)
+            assert_int_equal (job->state.tasks[rank].attempt, kind != 2);
         world_clear (&world);
     }
 }
@@ -206,7 +228,7 @@ static void a_job_with_its_own_older_library_keeps_it (void **state)
         kill_ranks (worker_of (0));
         run (60);
         expect_ranks (2, 0, 1);
-        assert_int_equal (job->state.tasks[1].attempt, 0);
+        assert_int_equal (job->state.tasks[1].attempt, !is_upgraded); /* once, for the upgrade of its workers */
         world_clear (&world);
     }
 }
@@ -274,6 +296,7 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (the_ranks_restart_together_when_one_gets_the_new_library),
+        cmocka_unit_test (the_ranks_restart_together_when_all_their_workers_are_upgraded),
         cmocka_unit_test (a_fixed_job_names_the_worker_that_it_waits_for),
         cmocka_unit_test (an_elastic_job_goes_on_with_most_of_its_workers),
         cmocka_unit_test (a_new_job_gets_workers_of_one_release),

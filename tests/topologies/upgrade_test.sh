@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # A cluster of the last release is upgraded node by node, as docs/operate/upgrades.md says. Its workers restart into the new
-# program, and keep their ranks. Then one rank of each training restarts with the new library, and the other rank follows it.
+# program, and keep their ranks. After the last one, the ranks of each training restart together with the new library.
 # shellcheck source=tests/topologies/upgrade.sh
 . "$(dirname "$0")/upgrade.sh"
 
@@ -73,11 +73,15 @@ done
 
 today=$("$nexus" version | cut -d' ' -f2)
 for worker in "${workers[@]}"; do
+    for running in "$job" "${trainings[@]}"; do expect_first_attempts "$running"; done
     install_build "$build" "$worker"
     expect 0 "has restarted with version $today .*has kept $((2 + ${#trainings[@]})) ranks" "$nexus" worker restart "$worker"
-    check "$worker"
+    [ "$worker" = "${workers[-1]}" ] || check "$worker"
 done
-for running in "$job" "${trainings[@]}"; do expect_first_attempts "$running"; done
+for running in "$job" "${trainings[@]}"; do
+    until_true 120 "both ranks of $running restart" expect 0 '^1 1$' attempts "$running"
+    expect 0 'all workers of the job have Nexus 0\.[0-9]+, so its ranks save' "$nexus" events --name "$running" --tail 1000
+done
 
 touch end
 await_job "$counter"
@@ -93,27 +97,22 @@ for command in "$old/nexus" "$nexus"; do
 done
 
 if python_loads_library; then
-    kill -KILL "$(last_word "$fixed" 0 process 2)" "$(last_word "$elastic" 1 process 2)"
     for training in "${trainings[@]}"; do
-        until_true 120 "both ranks of $training restart" expect 0 '^1 1$' attempts "$training"
         for rank in 0 1; do expect_release "$training" $rank "$build"; done
-        expect 0 'has started with Nexus 0\.[0-9]+, so the other ranks save' "$nexus" events --name "$training" --tail 1000
     done
     touch learned
     expect_one_model "$fixed" "$(last_word "$calm" 0 hash 2)"
     expect_one_model "$elastic"
     for training in "${trainings[@]}"; do
         expect 0 '^1 1$' attempts "$training"
-        expect 0 '^1$' grep -cE '"failures": ?1' < <("$nexus" job show "$training" --json | tr , '\n')
+        expect 1 '^0$' grep -cE '"failures": ?[1-9]' < <("$nexus" job show "$training" --json | tr , '\n')
     done
     for rank in 0 1; do expect 0 'continues at step [1-9]' "$nexus" job logs "$fixed" --rank $rank; done
 fi
 
-# The rank that moves loads the new library, and continues from a checkpoint that the old one has written. The
-# other rank restarts, too.
+# The rank that moves continues from a checkpoint of the old library, or from a later one.
 "$nexus" worker drain w1 >/dev/null
 until_true 120 "w1 is empty" expect 0 '0 ranks, 0 aggregators' "$nexus" worker show w1
-until_true 120 "both ranks of $job restart" expect 0 '^1 1$' attempts "$job"
 finish_training
 expect 0 "checkpoint [1-9][0-9]* version [1-9][0-9]* hash" xargs < <(for rank in 0 1; do "$nexus" job logs "$job" --rank $rank; done)
 stop_writer

@@ -7,6 +7,9 @@
     3. The job takes that release, and its other ranks stop as for a drain. This uses no attempt.
     4. When all of them have stopped, the view names the release, and the ranks join.
 
+    Step 3 also begins when all workers of the ranks are upgraded. All ranks can then save, whereas the failure
+    that starts a newer rank may take the only one that would.
+
     The release of a job never falls, because an older rank may not read what a newer one has saved. So the
     ranks restart at most once for each release. An aggregator refuses a rank that brings an older library
     than the others.
@@ -44,4 +47,11 @@ static inline bool upgrade_is_due (const job_t *job, uint64_t release)
 {
     return release > upgrade_get_release (job) && upgrade_applies (&job->spec) &&
            job->phase != JOB_STOPPING && !job_is_preempted (job);
+}
+
+/*  Returns true if a running rank with this library is older than its worker, and its job may restart without need.
+    Step 3 begins if that worker is the oldest one of the job's ranks. */
+static inline bool upgrade_is_offered (const job_t *job, uint64_t release, uint64_t worker_release)
+{
+    return release && release < worker_release && job->spec.restart.attempts && upgrade_is_due (job, worker_release);
 }
