@@ -3,7 +3,7 @@
 import os
 import subprocess
 import sys
-
+from datetime import date
 from pathlib import Path
 
 import pytest
@@ -31,7 +31,8 @@ def test_seeds_that_have_found_rare_faults_pass():
 @pytest.mark.nightly
 @pytest.mark.parametrize("engine", ENGINES)
 def test_further_seeds_pass(engine):
-    first = 1 + 500 * int(os.environ.get("NIGHTLY_DAY", "0"))
+    """Each day has new seeds. A failure names those to repeat."""
+    first = 500 * (date.today() - date(2027, 1, 1)).days + 1
     assert simulate(engine, f"{first}..{first + 499}") == "500 of 500 seeds pass\n"
 
 
