@@ -358,35 +358,23 @@ def test_a_tool_trains_one_model(cluster, project, judge, tmp_path, request, com
 
 
 @pytest.mark.nightly
-def test_ranks_that_train_apart_get_a_note(cluster, project):
-    command = 'if [ "$NEXUS_RANK" = 0 ]; then "$@"; fi'  # one rank shows it
-    job = submit(
-        cluster,
-        project,
-        "--ranks",
-        "2",
-        "--files",
-        ".",
-        "--",
-        "sh",
-        "-c",
-        command,
-        "sh",
-        *FIT,
-        **make_environment(project, FIT),
-    )
-    assert cluster.wait(job) == "succeeded"
-    assert (
-        cluster.logs(job, 0).count(
-            "trains a model of its own, and they exchange nothing. To train one model together, "
-            "submit the job with --diloco"
-        )
-        == 1
-    )
+@pytest.mark.parametrize("ranks", ["2", "1:2"])
+def test_ranks_that_would_train_apart_are_refused(cluster, project, ranks):
+    job = submit(cluster, project, "--ranks", ranks, "--files", ".", "--", *FIT, **make_environment(project, FIT))
+    expect_failure(cluster, job, "ranks would train a model of its own. For one model, submit the job with --diloco")
 
 
 @pytest.mark.nightly
-def test_ranks_under_torchrun_get_no_note(cluster, project):
+def test_a_script_that_has_joined_may_exchange_what_its_trainers_learn(cluster, project):
+    script = f"import nexus, runpy, sys; nexus.join(); sys.argv = {list(FIT[1:])}; runpy.run_path(sys.argv[0], run_name='__main__')"
+    job = submit(
+        cluster, project, "--ranks", "2", "--files", ".", "--", FIT[0], "-c", script, **make_environment(project, FIT)
+    )
+    assert cluster.wait(job) == "succeeded", cluster.nexus("job", "logs", job)
+
+
+@pytest.mark.nightly
+def test_ranks_under_torchrun_are_not_refused(cluster, project):
     job = submit(
         cluster,
         project,

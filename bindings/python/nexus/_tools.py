@@ -137,16 +137,10 @@ def _train_together(method: Callable[..., Any], trainer: Any) -> Callable[..., A
     return train
 
 
-@functools.lru_cache(maxsize=None)
-def _say_apart() -> None:
-    print(
-        f"nexus: warning: each of the {os.environ['NEXUS_WORLD_SIZE']} ranks trains a model of its own, "
-        "and they exchange nothing. To train one model together, submit the job with --diloco",
-        file=sys.stderr,
-    )
-
-
-def _warn_if_apart(trainer: Any) -> None:
+def _trains_apart(trainer: Any) -> bool:
+    """Returns whether neither the trainer nor the script exchanges anything with the other ranks."""
+    if getattr(sys.modules.get("nexus.group"), "_joined", None):
+        return False
     is_lightning = hasattr(trainer, "strategy")
     world = trainer.world_size if is_lightning else trainer.args.world_size
     # With launch: torchrun, LOCAL_WORLD_SIZE counts the ranks on the worker.
@@ -155,8 +149,16 @@ def _warn_if_apart(trainer: Any) -> None:
         if "PET_NODE_RANK" in os.environ
         else int(os.environ.get("LOCAL_WORLD_SIZE", getattr(trainer, "num_devices", 1)))
     )
-    if world <= own and not os.environ.get("LOCAL_RANK", "0").strip("0"):
-        _say_apart()
+    return bool(world <= own)
+
+
+def _refuse_apart() -> NoReturn:
+    text = (
+        f"each of the {os.environ['NEXUS_WORLD_SIZE']} ranks would train a model of its own. For one model, submit "
+        "the job with --diloco; for several, with --array in place of --ranks"
+    )
+    _show(text)
+    _refuse(text)
 
 
 def watch_trainer(module: ModuleType) -> None:
@@ -170,8 +172,8 @@ def watch_trainer(module: ModuleType) -> None:
         if is_tuner or (_state.joiner and not _state.is_ours):
             return method(self, *arguments, **options)
         if _OPTIONS is None:
-            with suppress(Exception):  # a note must not end a training
-                _warn_if_apart(self)
+            if _trains_apart(self):
+                _refuse_apart()
             return method(self, *arguments, **options)
         try:
             return _train_together(method, self)(*arguments, **options)
