@@ -260,7 +260,7 @@ def test_only_samples_that_all_ranks_draw_alike_may_have_different_batches():
     assert compare(DataLoader(data, 5), DataLoader(data, 25)) == 5
     assert compare(DataLoader(data, 5), DataLoader(data, 5), is_old=True) == 1
     assert compare(DataLoader(data, 5, sampler=Grouped(5)), DataLoader(data, 5, sampler=Grouped(5))) == 1
-    with pytest.raises(Refusal, match=r"release 0\.5\.0 or earlier"):
+    with pytest.raises(Refusal, match=r"Release 0\.5\.0 or an earlier one has begun"):
         compare(DataLoader(data, 5), DataLoader(data, 25), is_old=True)
     with pytest.raises(Refusal, match="a sampler that does not know the batch size"):
         compare(DataLoader(data, 5, sampler=Grouped(5)), DataLoader(data, 25, sampler=Grouped(25)))
