@@ -159,9 +159,10 @@ static void answer_put (void)
         return;
     }
     masters.bytes += put->data.size;
-    *array_add (&masters.chunks) =
-        (chunk_t){chunk_name (put->data.data, put->data.size),
-                  {arena_copy (&arena, put->data.data, put->data.size), put->data.size}};
+    const size_t size = put->is_padded ? CHUNK_BYTES_MAX : put->data.size; /* with zeros */
+    uint8_t *data = memset (arena_alloc (&arena, size), 0, size);
+    memcpy (data, put->data.data, put->data.size);
+    *array_add (&masters.chunks) = (chunk_t){chunk_name (data, size), {data, size}};
     harness_reply (harness, harness_message (harness), &done_record, &(done_t){0});
 }
 
