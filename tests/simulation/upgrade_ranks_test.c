@@ -106,13 +106,16 @@ static void the_ranks_restart_together_when_one_gets_the_new_library (void **sta
         install (worker_of (2));
         run (60);
         expect_ranks (3, 0, 0);
-        const machine_t *first = worker_of (0);
+        machine_t *first = worker_of (0);
         const uint64_t generation = job->state.shards[0].generation;
         /*  It must not get the places of the ranks that stop. */
         const world_job_t *other = kind == 1 ? NULL : world_submit (&world, world_spec (1, 0), 9);
         kill_ranks (worker_of (1));
-        run (1);
-        install (worker_of (0));
+        for (int waited = 0; job->state.job.release != NEW; waited++) { /* not for its workers: one is still old */
+            assert_true (waited < 60);
+            run (1);
+        }
+        install (first);
         run (60);
         expect_ranks (0, 3, 1);
         assert_ptr_equal (worker_of (0), first);
