@@ -41,10 +41,10 @@ def test_a_page_and_a_loop_pass(top, tmp_path):
 
 def test_a_run_that_is_cut_off_keeps_its_logs_and_leaves_no_node(top, tmp_path):
     run = start(top, tmp_path, "friend", "kernels", "--jobs", "1")
-    while not list(tmp_path.glob("*/work/friend/cluster/w1/logs/train-1/0.0")):
+    while not list(tmp_path.glob("*/*/friend/cluster/w1/logs/train-1/0.0")):
         with pytest.raises(subprocess.TimeoutExpired):
             run.wait(0.1)
-    worker = int(next(tmp_path.glob("*/work/friend/cluster/w1/node.lock")).read_text())
+    worker = int(next(tmp_path.glob("*/*/friend/cluster/w1/node.lock")).read_text())
     run.terminate()
     assert read_table(run) == {"friend": "cut off", "kernels": "cut off"} and run.returncode == 1
     assert "task is being set up" in next(tmp_path.glob("*/friend/cluster-w1.log")).read_text()
