@@ -46,6 +46,7 @@ if "NEXUS_RESUMED" in os.environ:
     progress = max(int(path.name.split("-")[0]) for path in folder.glob("*.state"))
     print("resumes", os.environ["NEXUS_RESUMED"], "at", progress, sorted(os.listdir(own)), os.environ["WORD"],
           Path("a.txt").read_text().strip(), Path("b.txt").read_text().strip(), *sys.argv[1:])
+    print("has the seed of", os.environ.get("NEXUS_SEED", os.environ["NEXUS_RESUMED"]))
     marks = [Path(os.environ["MARKS"], f"{group.job}.{rank}") for rank in range(group.world_size)]
     marks[group.rank].touch()
     while not all(map(Path.exists, marks)):  # a slow rank would get the next file of rank 0
@@ -115,6 +116,7 @@ until_true 60 "rank 0 has resumed, too" shows "$second" "^Model +progress 40,"
 stop "$second"
 third=$(python "print(client.resume_job('$second', ranks=1).id)")
 until_logged 60 "resumes $second at 50 \['after-30', 'after-50'\]" "$third" --rank 0 # checkpoints of two jobs arrive
+until_logged 60 "has the seed of $first" "$third" --rank 0
 stop "$third"
 
 idle=$("$nexus" job submit --cpu 0.1 -- sleep 1000)

@@ -36,6 +36,11 @@ void job_resume_complete (job_spec_t *spec, const job_spec_t *former, arena_t *a
             env.items[env.count++] = former->env.items[i];
     for (size_t i = 0; env.items && i < spec->env.count; i++)
         env.items[env.count++] = spec->env.items[i];
+    /*  Ranks take their seed from the first job of the chain (sitecustomize.py). NEXUS_RESUMED names it
+        only after one resume. A variable in env reaches them through nodes of any release. */
+    if (env.items && job_is_resumed (former) && !find_value (&env, "NEXUS_SEED") &&
+        env.count < (size_t)record_find_field (&job_spec_record, "env")->max)
+        env.items[env.count++] = (record_pair_t){"NEXUS_SEED", former->resume};
     spec->env = env;
     if (former->gang.elastic && !spec->gang.elastic)
         spec->gang = (gang_t){.min = spec->gang.min,

@@ -16,7 +16,7 @@ typedef struct {
 job_spec_t job_resume_spec (const job_t *former);
 
 /*  Gives a specification with the field resume what it keeps in any case: the variables of env that it lacks,
-    and an elastic gang. If Nexus has chosen the number of aggregators, it chooses again. */
+    the seed, and an elastic gang. If Nexus has chosen the number of aggregators, it chooses again. */
 void job_resume_complete (job_spec_t *spec, const job_spec_t *former, arena_t *arena);
 
 /*  Returns the options that send the former files which `sent` lacks, each after a space; "" if there are none.
