@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import time
 
 import numpy
@@ -221,6 +222,25 @@ def split_anew(method):
 @pytest.mark.parametrize("method", ["diloco", pytest.param("ddp", marks=pytest.mark.nightly)])
 def test_another_split_after_a_restart_stops_the_job(cluster, method):
     assert "the restarted rank 1 has another split" in reason(cluster, split_anew, method, restart=RESTART)
+
+
+def split_without_a_seed():
+    data = random_split(DATA, [200, 56])[0]
+    print("drawn", torch.initial_seed(), data.indices[:9], numpy.random.rand(), random.random())
+    model, optimizer, loader = make(data)
+    nexus.torch.diloco(model, optimizer, loader, every=4)
+    for epoch in range(3):
+        for batch in loader:
+            die(epoch == 2)
+            step(model, optimizer, batch)
+
+
+def test_a_split_without_a_seed_is_the_same_on_all_ranks_and_after_a_restart(cluster):
+    job = cluster.submit(split_without_a_seed, restart=RESTART)
+    assert cluster.wait(job) == "succeeded"
+    logs = [cluster.logs(job, rank, "--attempt", attempt) for rank, attempt in ((0, "0"), (1, "0"), (1, "1"))]
+    drawn = re.findall("drawn .*", "".join(logs))
+    assert len(drawn) == 3 and len(set(drawn)) == 1
 
 
 def train_on_a_list():

@@ -1,9 +1,9 @@
 """Lets each Python process of a rank answer ``nexus job stack``, and tells ``nexus._tools`` when it imports a trainer.
-With GPUs, it gives PyTorch to ``_torch_gpus.py``. In a rehearsal, it starts the observer.
+With GPUs, it gives PyTorch to ``_torch_gpus.py``. It starts ``_job_seed.py``, and in a rehearsal the observer.
 
 The worker puts this folder first in PYTHONPATH. faulthandler writes the stacks from a signal handler in C, so it needs
 no GIL. actors/executor/stacks/faulthandler.h is the other side. Any Python 3 may run this. Unless the job has
-``diloco`` or is a rehearsal, it must not change what the program does.
+``diloco``, calls it or is a rehearsal, it must not change what the program does.
 """
 
 import os
@@ -54,15 +54,19 @@ def _call_tools(name: str, *arguments: object) -> None:
             raise
 
 
+def _load(name: str) -> "Any":
+    """Loads a module by its path, because the package may not run on this Python, or the job may bring another one."""
+    path = os.path.join(os.path.dirname(os.path.dirname(__file__)), name + ".py")
+    util = __import__("importlib.util").util
+    spec = util.spec_from_file_location("nexus." + name, path)
+    module = util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
 def _watch_gpus(torch: "Any") -> None:
-    """Loads the file by its path, because the package may not run on this Python, or the job may bring another one."""
     try:
-        path = os.path.join(os.path.dirname(os.path.dirname(__file__)), "_torch_gpus.py")
-        util = __import__("importlib.util").util
-        spec = util.spec_from_file_location("nexus._torch_gpus", path)
-        module = util.module_from_spec(spec)
-        spec.loader.exec_module(module)
-        module.watch(torch)
+        _load("_torch_gpus").watch(torch)
     except Exception:  # it may be no PyTorch at all
         return
 
@@ -106,6 +110,18 @@ def _on_import(name: str, watch: "Any") -> None:
         sys.meta_path.insert(0, _finder)
 
 
+def _seed_generators() -> "str | None":
+    """Returns the number of this process in its rank, if it gets the job's seed."""
+    try:
+        job_seed = _load("_job_seed")
+        if not job_seed.is_wanted():
+            return None
+    except Exception:  # a program that embeds Python has no command line
+        return None
+    job_seed.start(_on_import)
+    return str(job_seed.find_process())
+
+
 def _explain_end() -> None:
     text = str(getattr(sys, "last_value", "")).lower()
     if "address already in use" in text and os.environ.get("MASTER_PORT", "no port") in text:
@@ -128,7 +144,10 @@ if "MASTER_PORT" in os.environ and not _HAS_DILOCO:
 if __name__ == "sitecustomize":
     sys.modules["nexus._startup.sitecustomize"] = sys.modules.pop(__name__)  # so that nexus does not run it again
     sys.path[:] = [path for path in sys.path if os.path.abspath(path) != os.path.dirname(os.path.abspath(__file__))]
-if "NEXUS_REHEARSAL" in os.environ and "NEXUS_RANK" in os.environ and sys.version_info >= (3, 10):
-    __import__("importlib").import_module("nexus._rehearsal.observer").start(_on_import)
+if "NEXUS_RANK" in os.environ and sys.version_info >= (3, 10):
+    # If the package imports this module, the program runs already, and may have set seeds of its own.
+    _seeded_process = _seed_generators() if __name__ == "sitecustomize" else None
+    if "NEXUS_REHEARSAL" in os.environ:
+        __import__("importlib").import_module("nexus._rehearsal.observer").start(_on_import, _seeded_process)
 if __name__ == "sitecustomize":
     __import__(__name__)  # the module that this one hides; if there is none, site.py expects the ImportError
