@@ -489,6 +489,10 @@ NEXUS_EXPORT int nexus_report (nexus_group_t *group, const char *name, uint64_t 
 NEXUS_EXPORT void nexus_count_steps (nexus_group_t *group, uint64_t steps, uint64_t done,
                                      uint64_t total);
 
+/*  Says in which epoch the training is, and how many steps it has made. Both count from 1; 0: not
+    known. `nexus job show` prints them while the length is not known. Does not block. */
+NEXUS_EXPORT void nexus_note_position (nexus_group_t *group, uint64_t epoch, uint64_t step);
+
 /*  Says how far the training is, in the unit of its models' progress. common: the model of the last
     exchange has at least this progress; 0: not known. Then Nexus warns of a model that is further
     behind. Does not block. */
@@ -508,9 +512,10 @@ NEXUS_EXPORT void nexus_note_speed_up (nexus_group_t *group, double speed_up);
 NEXUS_EXPORT void nexus_deliver_reports (nexus_group_t *group);
 
 typedef enum {
-    NEXUS_IN_STEPS,     /* it loads data and computes, as it would alone. This is so at first. */
-    NEXUS_IN_EXCHANGE,  /* it works or waits for an exchange */
-    NEXUS_BETWEEN_STEPS /* it does other things, such as a test of the model */
+    NEXUS_IN_STEPS,      /* it loads data and computes, as it would alone. This is so at first. */
+    NEXUS_IN_EXCHANGE,   /* it works or waits for an exchange */
+    NEXUS_BETWEEN_STEPS, /* it does other things, such as a test of the model */
+    NEXUS_SKIPPING       /* it passes through a step that another rank computes */
 } nexus_activity_t;
 
 /*  Says what the thread that counts the steps does from now on. Only that thread calls it. Does not

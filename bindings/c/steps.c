@@ -11,6 +11,7 @@ void nexus_set_activity (nexus_group_t *group, nexus_activity_t activity)
     const int64_t now_ns = clock_now_ns ();
     stopwatch_set (&counters->exchange_ns, activity == NEXUS_IN_EXCHANGE, now_ns);
     stopwatch_set (&counters->between_ns, activity == NEXUS_BETWEEN_STEPS, now_ns);
+    stopwatch_set (&counters->skipping_ns, activity == NEXUS_SKIPPING, now_ns);
 }
 
 void nexus_count_steps (nexus_group_t *group, uint64_t steps, uint64_t done, uint64_t total)
@@ -20,6 +21,13 @@ void nexus_count_steps (nexus_group_t *group, uint64_t steps, uint64_t done, uin
     atomic_store (&counters->total, total);
     atomic_fetch_add (&counters->steps, steps);
     atomic_store (&counters->counts, true);
+}
+
+void nexus_note_position (nexus_group_t *group, uint64_t epoch, uint64_t step)
+{
+    step_counters_t *counters = &group->shared.steps;
+    atomic_store (&counters->epoch, epoch < STEP_COUNT_MAX ? epoch : STEP_COUNT_MAX);
+    atomic_store (&counters->step, step < STEP_COUNT_MAX ? step : STEP_COUNT_MAX);
 }
 
 void nexus_note_progress (nexus_group_t *group, uint64_t progress, uint64_t common)

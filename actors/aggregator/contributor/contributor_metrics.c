@@ -93,6 +93,7 @@ void rank_metrics_measure_steps (rank_metrics_t *self, const context_t *ctx)
                               .total = atomic_load (&shared->steps.total),
                               .between_ns = stopwatch_read (&shared->steps.between_ns, now_ns),
                               .exchange_ns = stopwatch_read (&shared->steps.exchange_ns, now_ns),
+                              .skipping_ns = stopwatch_read (&shared->steps.skipping_ns, now_ns),
                               .blocked_ns = exchange_blocked_ns (self->exchange),
                               .coordinator_ns = atomic_load (&shared->steps.coordinator_ns),
                               .answered_ns = self->exchange->profiler.all_answered_ns,
@@ -109,6 +110,8 @@ static step_figures_t read_steps (const rank_metrics_t *self)
     figures.unmerged_percent = atomic_load (&counters->unmerged_percent);
     figures.needed_rate = atomic_load (&counters->needed_rate);
     figures.speed_up = atomic_load (&counters->speed_up);
+    figures.epoch = atomic_load (&counters->epoch);
+    figures.step = atomic_load (&counters->step);
     return figures;
 }
 

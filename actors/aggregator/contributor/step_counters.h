@@ -26,10 +26,10 @@ typedef struct {
     _Atomic bool counts; /* the program has called nexus_count_steps */
     _Atomic uint64_t steps, done, total;
     _Atomic uint64_t progress, common; /* as in a trained_t */
-    stopwatch_t between_ns, exchange_ns;
+    stopwatch_t between_ns, exchange_ns, skipping_ns;
     _Atomic int64_t coordinator_ns;
     /*  As in a step_figures_t. */
     _Atomic bool merges;
     _Atomic double unmerged_percent, speed_up;
-    _Atomic uint64_t needed_rate;
+    _Atomic uint64_t needed_rate, epoch, step;
 } step_counters_t;

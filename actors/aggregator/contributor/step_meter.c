@@ -83,6 +83,8 @@ static void divide_time (const step_mark_t *from, const step_mark_t *to, step_fi
     const double time = (double)(to->now_ns - from->now_ns);
     const double exchange = clamp ((double)(to->exchange_ns - from->exchange_ns), time);
     const double between = clamp ((double)(to->between_ns - from->between_ns), time - exchange);
+    const double skipping =
+        clamp ((double)(to->skipping_ns - from->skipping_ns), time - exchange - between);
     const double led = clamp ((double)(to->coordinator_ns - from->coordinator_ns), exchange);
     const double blocked = clamp ((double)(to->blocked_ns - from->blocked_ns), exchange - led);
     const double answered = (double)(to->answered_ns - from->answered_ns);
@@ -90,6 +92,7 @@ static void divide_time (const step_mark_t *from, const step_mark_t *to, step_fi
     const double waiting = answered > 0 ? blocked * clamp (waited / answered, 1) : 0;
     out->time_us = (uint64_t)(time / 1000);
     out->between_us = (uint64_t)(between / 1000);
+    out->skipping_us = (uint64_t)(skipping / 1000);
     out->waiting_us = (uint64_t)((led + waiting) / 1000);
     out->transfer_us = (uint64_t)((blocked - waiting) / 1000);
     out->work_us = (uint64_t)((exchange - led - blocked) / 1000);

@@ -23,6 +23,7 @@ typedef struct {
     uint64_t done, total;   /* as in step_figures */
     int64_t between_ns;     /* the program has said that it is between steps */
     int64_t exchange_ns;    /* it has said that it is in an exchange */
+    int64_t skipping_ns;    /* it has said that it skips the steps of other ranks */
     int64_t blocked_ns;     /* it has waited for calls */
     int64_t coordinator_ns; /* it has waited for the coordinator of an elastic job */
     int64_t answered_ns;    /* its chunks have taken so long */

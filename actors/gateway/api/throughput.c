@@ -12,16 +12,18 @@
 #include <string.h>
 
 enum { STATEMENT_MAX = 600, PROGRESS_MAX = 100 };
-#define PERCENT_MIN     0.5 /* less is not worth a word */
-#define SLOWER_MAX      0.9 /* a slower rank has at most this part of the speed of the fastest one */
-#define ADVICE_PERCENT  15  /* a smaller loss gets no advice */
-#define FACTOR_GAIN_MIN 1.05
+#define PERCENT_MIN      0.5 /* less is not worth a word */
+#define SLOWER_MAX       0.9 /* a slower rank has at most this part of the speed of the fastest one */
+#define ADVICE_PERCENT   15  /* a smaller loss gets no advice */
+#define SKIPPING_PERCENT 10  /* the same for skipped steps */
+#define FACTOR_GAIN_MIN  1.05
 
 /*  Sums over the ranks that run. */
 typedef struct {
     size_t running, counting;
     uint64_t idle_ms;               /* the least of the measured ranks */
     const step_figures_t *furthest; /* of those that know the length; or NULL */
+    const step_figures_t *latest;   /* of those that tell their step; or NULL */
     bool merges;                    /* a rank does */
     double speed_up;                /* the highest estimate of a rank; 0: there is none */
 } survey_t;
@@ -72,6 +74,7 @@ static rank_throughput_t describe_rank (const throughput_report_t *report)
     rank.transfer_percent = take_percent (figures->transfer_us, figures, &left);
     rank.work_percent = take_percent (figures->work_us, figures, &left);
     rank.between_percent = take_percent (figures->between_us, figures, &left);
+    rank.skipping_percent = take_percent (figures->skipping_us, figures, &left);
     rank.alone_steps_per_s = rank.steps_per_s * 100 / fmax (left, 1e-3);
     rank.unmerged_percent = figures->unmerged_percent;
     rank.needed_rate = figures->needed_rate;
@@ -104,6 +107,8 @@ static survey_t list_ranks (const throughput_facts_t *facts, job_throughput_t *o
             (!best || (!best->time_us && figures->time_us) ||
              (figures->time_us && find_progress (figures) > find_progress (best))))
             survey.furthest = figures;
+        if (figures->step > (survey.latest ? survey.latest->step : 0))
+            survey.latest = figures;
         if (!figures->time_us)
             continue;
         survey.idle_ms = figures->idle_ms < survey.idle_ms ? figures->idle_ms : survey.idle_ms;
@@ -152,6 +157,7 @@ typedef struct {
     const char *slow_link;           /* the worker, with CAUSE_NETWORK; or NULL */
 } causes_t;
 
+/*  Includes the skipped steps, because other ranks wait for these too. */
 static double find_stepping_percent (const rank_throughput_t *rank)
 {
     return 100 - rank->waiting_percent - rank->transfer_percent - rank->work_percent -
@@ -312,12 +318,27 @@ static bool are_unequal (const job_throughput_t *all, const job_profile_t *profi
     return causes.percent[CAUSE_RANK] + for_link >= ADVICE_PERCENT;
 }
 
+static double find_skipping_percent (const job_throughput_t *all)
+{
+    double sum = 0;
+    for (size_t i = 0; i < all->ranks.count; i++)
+        sum += all->ranks.items[i].skipping_percent;
+    return sum / (double)all->ranks.count;
+}
+
 /*  Appends at most one advice. */
 static void append_advice (const throughput_facts_t *facts, const survey_t *survey,
                            const job_throughput_t *all, char *text)
 {
     const bool has_spare_worker = facts->profile->workers.count > all->machines;
-    if (survey->merges && !job_is_elastic (facts->job) && are_unequal (all, facts->profile))
+    const double skipping_percent = find_skipping_percent (all);
+    if (skipping_percent > SKIPPING_PERCENT)
+        append (text, STATEMENT_MAX,
+                " Skipping the steps of other ranks takes %.0f %% of the time. It is cheap if diloco "
+                "has the DataLoader or the model returns its loss, and if the loop does little "
+                "else in each step.",
+                round (skipping_percent));
+    else if (survey->merges && !job_is_elastic (facts->job) && are_unequal (all, facts->profile))
         append (text, STATEMENT_MAX,
                 " With --ranks MIN:MAX, the job is elastic, and no rank waits for a slower one.");
     else if (survey->speed_up > 0 && survey->speed_up < 1)
@@ -408,6 +429,15 @@ static void append_left (uint64_t left_ms, char *text)
         append (text, PROGRESS_MAX, ", about %.1f days left", seconds / (24 * 3600));
 }
 
+static void append_position (const step_figures_t *figures, char *text)
+{
+    if (figures->epoch)
+        append (text, PROGRESS_MAX, "epoch %llu, ", (unsigned long long)figures->epoch);
+    append (text, PROGRESS_MAX, "step %llu; to see the end, loop over range(N) or %s",
+            (unsigned long long)figures->step,
+            figures->epoch ? "run.epochs(N)" : "give the trainer max_steps");
+}
+
 int throughput_describe (const throughput_facts_t *facts, arena_t *arena, job_throughput_t *out)
 {
     char *statement = arena_alloc (arena, STATEMENT_MAX);
@@ -424,8 +454,11 @@ int throughput_describe (const throughput_facts_t *facts, arena_t *arena, job_th
     if (!survey.counting)
         return 0;
     const bool trains = write_statement (facts, &survey, out, statement);
-    if (!survey.furthest)
+    if (!survey.furthest) {
+        if (survey.latest)
+            append_position (survey.latest, progress);
         return 0;
+    }
     out->progress_percent = 100 * find_progress (survey.furthest);
     append (progress, PROGRESS_MAX, "%.0f %% done", floor (out->progress_percent + 1e-9));
     if (trains && survey.furthest->left_ms) {

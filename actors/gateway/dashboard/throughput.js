@@ -13,9 +13,10 @@ export function Throughput({ job }) {
       <p>${statement}</p>
       ${progress && html`
         <div class="progress">
-          <span class="bar part1" aria-hidden="true">
-            <i class="part0" style=${{ width: `${progress_percent}%` }}></i>
-          </span>
+          ${progress_percent >= 0 && html`
+            <span class="bar part1" aria-hidden="true">
+              <i class="part0" style=${{ width: `${progress_percent}%` }}></i>
+            </span>`}
           <small>${progress}${end_ms > 0 && ` (until ${minute(end_ms)})`}</small>
         </div>`}
     </div>`;

@@ -373,17 +373,18 @@ RECORD_DECLARE (path_profile, PATH_PROFILE)
     F (STRING, worker, _, .since = 5, .max = 63, .doc = "Its worker.") \
     F (REAL, measured_ms, _, .since = 5, .unit = "ms", .doc = "The time that its figures cover: about five minutes, or since the ranks have changed.") \
     F (REAL, steps_per_s, _, .since = 5, .doc = "Its steps in a second. Each of its processes counts.") \
-    F (REAL, alone_steps_per_s, _, .since = 5, .doc = "The same without the next four parts of its time.") \
+    F (REAL, alone_steps_per_s, _, .since = 5, .doc = "The same without the next four parts of its time, and without skipping.") \
     F (REAL, waiting_percent, _, .since = 5, .unit = "%", .doc = "It waits for other ranks.") \
     F (REAL, transfer_percent, _, .since = 5, .unit = "%", .doc = "It waits for its data on the way to the aggregators and back.") \
     F (REAL, work_percent, _, .since = 5, .unit = "%", .doc = "It copies, checks and saves for Nexus.") \
     F (REAL, between_percent, _, .since = 5, .unit = "%", .doc = "Its script does other things than steps, such as tests between epochs.") \
     F (REAL, unmerged_percent, _, .since = 6, .unit = "%", .doc = "The part of its steps that does not reach the common model, because its link is too slow.") \
-    F (UINT, needed_rate, _, .since = 6, .unit = "bytes", .doc = "With an uplink of so many bytes a second, all its steps would count; 0: they do, or it is not known.")
+    F (UINT, needed_rate, _, .since = 6, .unit = "bytes", .doc = "With an uplink of so many bytes a second, all its steps would count; 0: they do, or it is not known.") \
+    F (REAL, skipping_percent, _, .since = 7, .unit = "%", .doc = "The part of its time in which it skips the steps of other ranks.")
 RECORD_DECLARE (rank_throughput, RANK_THROUGHPUT)
 #define JOB_THROUGHPUT(F) \
     F (STRING, statement, _, .since = 5, .max = 600, .doc = "Whether further machines help, and what takes the rest of the time. Empty: the job does not run, or counts no steps.") \
-    F (STRING, progress, _, .since = 5, .max = 100, .doc = "How far it is, and the time that is left. Empty: its length is not known.") \
+    F (STRING, progress, _, .since = 5, .max = 100, .doc = "How far it is, and the time that is left. Without a known length: its epoch and step, or empty.") \
     F (UINT, machines, _, .since = 5, .doc = "Workers with measured ranks.") \
     F (REAL, steps_per_s, _, .since = 5, .doc = "Of all measured ranks, without the steps that do not reach the common model.") \
     F (REAL, factor, _, .since = 5, .doc = "These steps, divided by alone_steps_per_s of the ranks of the fastest machine; 0: the statement has none.") \

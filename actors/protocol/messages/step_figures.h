@@ -25,7 +25,10 @@
     F (BOOL, merges, _, .since = 6, .doc = "Its program merges models, as DiLoCo does.") \
     F (REAL, unmerged_percent, _, .since = 6, .min = 0, .max = 100, .unit = "%", .doc = "The part of its recent steps that does not reach the common model.") \
     F (UINT, needed_rate, _, .since = 6, .max = STEP_COUNT_MAX, .unit = "bytes", .doc = "With an uplink of so many bytes a second, all its steps would count; 0: they do, or it is not known.") \
-    F (REAL, speed_up, _, .since = 6, .min = 0, .max = STEP_SPEED_UP_MAX, .doc = "How many times sooner than one machine the job will probably be done on its slow links; 0: the rank has no estimate.")
+    F (REAL, speed_up, _, .since = 6, .min = 0, .max = STEP_SPEED_UP_MAX, .doc = "How many times sooner than one machine the job will probably be done on its slow links; 0: the rank has no estimate.") \
+    F (UINT, skipping_us, _, .since = 7, .unit = "us", .doc = "Of time_us, the program skipped the steps of other ranks.") \
+    F (UINT, epoch, _, .since = 7, .max = STEP_COUNT_MAX, .doc = "The epoch of the training, from 1; 0: not known.") \
+    F (UINT, step, _, .since = 7, .max = STEP_COUNT_MAX, .doc = "The steps of the training so far; 0: not known.")
 RECORD_DECLARE (step_figures, STEP_FIGURES)
 
 #define RANK_STEPS(F) \

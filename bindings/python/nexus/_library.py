@@ -142,6 +142,7 @@ _PLAIN: tuple[tuple[Any, ...], ...] = (
     ("nexus_measure_link", c.c_uint64, _group, c.c_uint64),
     ("nexus_stopping", c.c_int, _group),
     ("nexus_count_steps", None, _group, c.c_uint64, c.c_uint64, c.c_uint64),
+    ("nexus_note_position", None, _group, c.c_uint64, c.c_uint64),
     ("nexus_note_progress", None, _group, c.c_uint64, c.c_uint64),
     ("nexus_note_merged", None, _group, c.c_double, c.c_uint64),
     ("nexus_note_speed_up", None, _group, c.c_double),

@@ -1857,7 +1857,7 @@ class RankThroughput(Record):
     steps_per_s: float = 0.0
     """Its steps in a second. Each of its processes counts."""
     alone_steps_per_s: float = 0.0
-    """The same without the next four parts of its time."""
+    """The same without the next four parts of its time, and without skipping."""
     waiting_percent: float = 0.0
     """It waits for other ranks. (%)"""
     transfer_percent: float = 0.0
@@ -1872,6 +1872,8 @@ class RankThroughput(Record):
     needed_rate: int = 0
     """With an uplink of so many bytes a second, all its steps would count; 0: they do, or it is
     not known. (bytes)"""
+    skipping_percent: float = 0.0
+    """The part of its time in which it skips the steps of other ranks. (%)"""
 
 
 @dataclass
@@ -1882,7 +1884,8 @@ class JobThroughput(Record):
     """Whether further machines help, and what takes the rest of the time. Empty: the job does
     not run, or counts no steps."""
     progress: str = ""
-    """How far it is, and the time that is left. Empty: its length is not known."""
+    """How far it is, and the time that is left. Without a known length: its epoch and step, or
+    empty."""
     machines: int = 0
     """Workers with measured ranks."""
     steps_per_s: float = 0.0

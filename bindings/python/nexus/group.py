@@ -31,7 +31,7 @@ from nexus.errors import Invalid, NoAggregators, NotFound, Unavailable
 
 #: In the order of ``nexus.h``.
 REDUCTIONS = ("sum", "mean", "max", "or", "min")
-IN_STEPS, IN_EXCHANGE, BETWEEN_STEPS = range(3)  # for Group.set_activity
+IN_STEPS, IN_EXCHANGE, BETWEEN_STEPS, SKIPPING = range(4)  # for Group.set_activity
 CODECS = ("auto", "none", "bfloat16", "float16", "int8", "int4", "top_k", "int2")
 MERGE_CODECS = CODECS
 BASE_BLOCK = 65536  # NEXUS_BASE_BLOCK of nexus.h
@@ -426,6 +426,12 @@ class Group:
         if self._handle is not None:
             _library.library.nexus_count_steps(self._handle, steps, done, total)
 
+    def note_position(self, epoch: int, step: int) -> None:
+        """Says in which epoch the training is, and how many steps it has made. Both count from 1; 0: not known.
+        ``nexus job show`` prints them while the length is not known. ``nexus.torch`` calls it."""
+        if self._handle is not None:
+            _library.library.nexus_note_position(self._handle, epoch, step)
+
     def note_progress(self, progress: int, common: int) -> None:
         """Says how far the training is, and the least progress of the model of its last exchange; 0: not known.
         Then Nexus warns of a model that is further behind. ``nexus.torch`` calls it."""
@@ -451,8 +457,8 @@ class Group:
             _library.library.nexus_deliver_reports(self._handle)
 
     def set_activity(self, activity: int) -> None:
-        """Says what the thread that counts the steps does from now on: ``IN_STEPS``, ``IN_EXCHANGE`` or
-        ``BETWEEN_STEPS`` of this module. ``nexus.torch`` calls it."""
+        """Says what the thread that counts the steps does from now on: ``IN_STEPS``, ``IN_EXCHANGE``,
+        ``BETWEEN_STEPS`` or ``SKIPPING`` of this module. ``nexus.torch`` calls it."""
         if self._handle is not None:
             _library.library.nexus_set_activity(self._handle, activity)
 

@@ -40,6 +40,7 @@ int main (void)
     printf ("base %g %g\n", model[0], model[COUNT - 1]);
 
     nexus_count_steps (group, 3, 3, 10);
+    nexus_note_position (group, 1, 3);
     nexus_note_progress (group, 3, 2);
     nexus_deliver_reports (group);
     nexus_tensor_destroy (&base);

@@ -76,11 +76,13 @@ static void test_the_other_time_is_divided (void **state)
     pass (&rank, 2000, &rank.now.exchange_ns, &rank.now.coordinator_ns);
     pass (&rank, 500, &rank.now.exchange_ns, NULL);
     pass (&rank, 1500, &rank.now.between_ns, NULL);
+    pass (&rank, 700, &rank.now.skipping_ns, NULL);
     rank.now.answered_ns = 400;
     rank.now.waited_ns = 100;
     step (&rank, 10, 100);
     const step_figures_t figures = step_meter_read (&rank.meter);
-    assert_int_equal (figures.time_us, 10000000);
+    assert_int_equal (figures.time_us, 10700000);
+    assert_int_equal (figures.skipping_us, 700000);
     assert_int_equal (figures.waiting_us, 3000000);
     assert_int_equal (figures.transfer_us, 3000000);
     assert_int_equal (figures.work_us, 500000);

@@ -206,6 +206,20 @@ static void test_tests_between_epochs_are_no_gain (void **state)
                          "25 % of their time goes to what the script does between its steps." SMALLER);
 }
 
+static void test_skipping_is_no_gain_and_is_named_above_a_tenth (void **state)
+{
+    (void)state;
+    begin (4);
+    for (size_t i = 0; i < 4; i++)
+        steps[i].figures.skipping_us = 10 * SECOND_US;
+    assert_string_equal (say (), "4 machines do 3.6 times the steps of the fastest one; exchanges "
+                                 "take hardly any of their time." SMALLER);
+    steps[3].figures.skipping_us = 14 * SECOND_US;
+    assert_non_null (strstr (say (), " Skipping the steps of other ranks takes 11 % of the time. "
+                                     "It is cheap if diloco has the DataLoader"));
+    assert_float_equal (out.ranks.items[3].skipping_percent, 14, 1e-6);
+}
+
 static void test_one_machine_has_no_factor (void **state)
 {
     (void)state;
@@ -313,6 +327,25 @@ static void test_the_furthest_rank_tells_the_progress (void **state)
     }
 }
 
+static void test_a_training_without_a_length_tells_its_position (void **state)
+{
+    (void)state;
+    begin (3);
+    steps[0].figures.step = 1200;
+    say ();
+    assert_string_equal (out.progress, "step 1200; to see the end, loop over range(N) or give the "
+                                       "trainer max_steps");
+    steps[1].figures.epoch = 3;
+    steps[1].figures.step = 1234;
+    say ();
+    assert_string_equal (out.progress,
+                         "epoch 3, step 1234; to see the end, loop over range(N) or run.epochs(N)");
+    assert_float_equal (out.progress_percent, -1, 1e-6);
+    steps[2].figures.total = 10;
+    say ();
+    assert_string_equal (out.progress, "0 % done");
+}
+
 static void test_wrong_reports_give_valid_figures (void **state)
 {
     (void)state;
@@ -346,12 +379,14 @@ int main (void)
         cmocka_unit_test (test_links_on_which_one_machine_is_sooner_get_advice),
         cmocka_unit_test (test_a_fixed_job_with_unequal_ranks_is_pointed_to_a_range),
         cmocka_unit_test (test_tests_between_epochs_are_no_gain),
+        cmocka_unit_test (test_skipping_is_no_gain_and_is_named_above_a_tenth),
         cmocka_unit_test (test_one_machine_has_no_factor),
         cmocka_unit_test (test_the_ranks_of_a_machine_count_together),
         cmocka_unit_test (test_only_the_present_run_of_a_rank_counts),
         cmocka_unit_test (test_there_are_no_figures_without_steps),
         cmocka_unit_test (test_a_training_that_stands_still_has_no_end),
         cmocka_unit_test (test_the_furthest_rank_tells_the_progress),
+        cmocka_unit_test (test_a_training_without_a_length_tells_its_position),
         cmocka_unit_test (test_wrong_reports_give_valid_figures),
     };
     arena_init (&arena, 0, NULL, 0);

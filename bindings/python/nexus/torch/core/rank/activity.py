@@ -1,4 +1,4 @@
-"""Tells libnexus what the training thread does: steps, work for Nexus, or other work.
+"""Tells libnexus what the training thread does: steps, skipped steps, work for Nexus, or other work.
 
 From these reports, ``nexus job show`` says whether further machines help.
 """
@@ -9,7 +9,7 @@ import functools
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
-from nexus.group import BETWEEN_STEPS, IN_EXCHANGE, IN_STEPS, Group
+from nexus.group import BETWEEN_STEPS, IN_EXCHANGE, IN_STEPS, SKIPPING, Group
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -39,6 +39,8 @@ class Activity:
         self._group = group
         self._processes = processes
         group.count_steps(0)
+        if self._script_activity != IN_STEPS:
+            group.set_activity(self._script_activity)
 
     def set_step_size(self, size: float) -> None:
         """Lets each further step count as ``size`` steps, so that ranks with different batches can be compared."""
@@ -74,12 +76,18 @@ class Activity:
         """Reports that the script loads batches and trains from now on."""
         self._set_script_activity(IN_STEPS)
 
+    def begin_skipping(self) -> None:
+        """Reports that the script passes through steps of other ranks, until ``begin_steps`` or ``end_steps``."""
+        self._set_script_activity(SKIPPING)
+
     def end_steps(self) -> None:
         """Reports that the script does other work from now on, such as a test after an epoch. All ranks repeat it."""
         self._set_script_activity(BETWEEN_STEPS)
 
     def _set_script_activity(self, script_activity: int) -> None:
         """Reports what the script does. During an exchange, the report waits until the exchange has ended."""
+        if script_activity == self._script_activity:
+            return
         self._script_activity = script_activity
         if self._group and not self._is_exchanging:
             self._group.set_activity(script_activity)
@@ -88,6 +96,11 @@ class Activity:
         """Records that the training has reached ``done`` of ``total`` (0 if unknown). ``count_step`` reports it."""
         self._done = done
         self._total = round(total)
+
+    def report_position(self, epoch: int, step: int) -> None:
+        """Reports what ``nexus job show`` prints without a length. ``epoch`` counts from 1, and is 0 if unknown."""
+        if self._group:
+            self._group.note_position(epoch, step)
 
     def report_model_progress(self, progress: int, version: int) -> None:
         """Reports ``run.progress``, and how much of it the base surely includes. ``version`` grows when a merge ends.
