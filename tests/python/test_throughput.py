@@ -2,6 +2,7 @@
 
 import gc
 import json
+import os
 import re
 import time
 import weakref
@@ -16,8 +17,9 @@ from torch.optim.lr_scheduler import CosineAnnealingLR, LinearLR, SequentialLR
 from torch.utils.data import DataLoader
 
 import nexus.torch
-from nexus.group import BETWEEN_STEPS, IN_EXCHANGE, IN_STEPS
+from nexus.group import BETWEEN_STEPS, IN_EXCHANGE, IN_STEPS, SKIPPING
 from nexus.torch.core.length import LengthEstimator
+from nexus.torch.core.rank import activity as rank_activity
 from nexus.torch.core.rank.activity import Activity
 
 EPOCHS, BATCHES = 1000, len(DATA) // 8
@@ -51,6 +53,17 @@ def test_only_the_outer_call_of_an_exchange_counts():
     activity.record_progress(3, 9.9)
     activity.count_step()
     assert told == [(0,), IN_EXCHANGE, BETWEEN_STEPS, IN_STEPS, (4, 3, 10)]
+
+
+def test_many_skipped_steps_are_one_report():
+    activity, told = Activity(), []
+    activity.start(SimpleNamespace(set_activity=told.append, count_steps=lambda *_: None), 1)
+    for _ in range(3):
+        activity.begin_skipping()
+    activity.exchanging(lambda: None)()
+    activity.begin_steps()
+    activity.begin_steps()
+    assert told == [SKIPPING, IN_EXCHANGE, SKIPPING, IN_STEPS]
 
 
 def test_a_step_counts_by_its_size():
@@ -236,6 +249,45 @@ def test_a_job_says_whether_further_machines_help(cluster, program, gang):
     cluster.nexus("job", "stop", job)
     cluster.wait(job)
     assert not re.search("^(Steps|Progress)", cluster.nexus("job", "show", job), re.MULTILINE)
+
+
+def without_a_scheduler(file):
+    """Has no known end until the file exists. It spends half of its time as if it skipped steps."""
+    model, optimizer, loader = make()
+    nexus.torch.diloco(model, optimizer, loader, every=4)
+
+    def train_epoch():
+        for batch in loader:
+            rank_activity.begin_skipping()
+            time.sleep(0.02)
+            rank_activity.begin_steps()
+            time.sleep(0.02)
+            step(model, optimizer, batch)
+
+    while not os.path.exists(file):
+        train_epoch()
+    for _ in range(EPOCHS):
+        train_epoch()
+
+
+@pytest.mark.parametrize("gang", [FIXED, pytest.param(ELASTIC, marks=nightly)], ids=["fixed", "elastic"])
+def test_a_job_knows_how_far_its_loop_is(cluster, tmp_path, gang):
+    job = cluster.submit(without_a_scheduler, str(tmp_path / "go"), gang=gang, stop={"grace": "1s"})
+    lines = (
+        r"Skipping the steps of other ranks takes \d+ % of the time\..*\n"
+        r"Progress +epoch \d+, step \d+; to see the end, loop over range\(N\) or run.epochs\(N\)$"
+    )
+    until(lambda: read(cluster, job) and re.search(lines, cluster.nexus("job", "show", job), re.MULTILINE))
+    (tmp_path / "go").touch()
+
+    def knows_length():
+        found = read(cluster, job)["throughput"]
+        steps_left = (found["end_ms"] / 1000 - time.time()) * found["steps_per_s"]
+        return 0.8 < steps_left / (EPOCHS * BATCHES) < 1.2
+
+    until(knows_length)
+    cluster.nexus("job", "stop", job)
+    cluster.wait(job)
 
 
 def run_ahead_of_a_queue(every):

@@ -291,7 +291,11 @@ class DiLoCo(Run):
     def _yield_inferred_epochs(self, first: int, count: int) -> Iterator[int]:
         for number in range(first, count):
             before = self._driver.loop.count_epochs()
-            yield number
+            self._driver.train_state.set_epochs_left(range(number, count))
+            try:
+                yield number
+            finally:
+                self._driver.train_state.set_epochs_left(range(0))
             if self._driver.loop.count_epochs() > before + 1:
                 raise Refusal(
                     f"epoch {number} of run.epochs has trained in two loops over the loader, so a restarted rank could "

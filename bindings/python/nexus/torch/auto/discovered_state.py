@@ -16,6 +16,7 @@ from nexus._classes import is_class
 from nexus.errors import Invalid
 from nexus.torch.auto import frames
 from nexus.torch.auto.batch_checksum import BatchChecksum
+from nexus.torch.auto.length import LoopLength
 from nexus.torch.auto.variables import ScriptVariables, is_number
 from nexus.torch.core.model import shards
 from nexus.torch.core.rank import activity, log
@@ -148,6 +149,16 @@ class DiscoveredState(TrainState):
     @functools.cached_property
     def early_batch(self) -> BatchChecksum:
         return BatchChecksum(self.variables.objects)
+
+    @functools.cached_property
+    def loop_length(self) -> LoopLength:
+        return LoopLength()
+
+    def estimate_loop_length(self, progress: int, epoch: int) -> float:
+        return self.loop_length.estimate(progress, epoch)
+
+    def set_epochs_left(self, epochs: range) -> None:
+        self.loop_length.epochs = epochs
 
     def _list_saved_for_variables(self) -> list[Any]:
         saved = [self.named.values, *self.also, *self.libraries.values()]

@@ -115,6 +115,8 @@ def diloco(
     can_lease_batches = loader is not None and can_divide(loader)
     elastic_loop_class = elastic_loops.ElasticLoaderLoop if can_lease_batches else elastic_loops.UnleasedLoop
     train_state.set_models_and_optimizers((), optimizers)
+    if in_job():
+        train_state.loop_length.set_loader(loader)
     frontend = Frontend(
         train_state,
         alone=partial(StandaloneLoop, loader),

@@ -8,6 +8,7 @@ A *driver* gets the calls of the class ``DiLoCo``, and is the only object that c
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Callable, Generator, Sequence
 from itertools import repeat
 from typing import Any
@@ -24,6 +25,8 @@ from nexus.torch.core.rank import RESUMED, activity, ending, log, own_folder, re
 from nexus.torch.core.rank.stop_signal import ignore_stop_signal
 from nexus.torch.core.state import State, TrainState
 from nexus.torch.core.state.revision import Revision
+
+_LOOK_INTERVAL_S = 0.1  # A look at the script's loop takes too long for each step of a small model.
 
 
 class Loop:
@@ -237,6 +240,8 @@ class JobDriver(Driver):
         self._schedule_watch = ScheduleWatch(train_state, is_enabled=self.rank == 0)
         self._total_steps = 0.0  # The steps of the whole training, if a framework announces them.
         self._length_estimator = LengthEstimator(train_state)
+        self._loop_end = 0.0
+        self._next_look_time = 0.0
         self._postponed_error: BaseException | None = None  # The script has not received this error yet.
         self._has_script_read_stopping = False
         self.revision = Revision(train_state)
@@ -289,9 +294,27 @@ class JobDriver(Driver):
         """Joins the training of the other ranks. Each kind of job implements this; the first ``attach`` calls it."""
         raise NotImplementedError
 
-    def _estimate_length(self, done: int) -> float:
-        """Returns the batches of the whole training, or 0 if they are not known. ``done`` of them are trained."""
-        return self._total_steps or self._expected_batches or self._length_estimator.estimate(done)
+    def _follow_loop(self, progress: int) -> float:
+        """Reports the position of the script's loop, and returns the progress at which it will end, or 0."""
+        if time.monotonic() >= self._next_look_time:
+            epoch = self.loop.epoch + 1 if isinstance(self.loop, EpochLoop) else self.loop.count_epochs()
+            activity.report_position(epoch, progress)
+            self._loop_end = self.train_state.estimate_loop_length(progress, epoch)
+            self._next_look_time = time.monotonic() + _LOOK_INTERVAL_S
+        return max(self._loop_end, progress) if self._loop_end else 0
+
+    def _estimate_length(self, done: int, scheduled: float = 0) -> float:
+        """Returns the batches of the whole training, or 0 if they are not known. ``done`` of them are trained.
+
+        The result is only shown to users. ``scheduled`` is the length of the schedulers, if the caller knows it.
+        """
+        if announced := self._total_steps or self._expected_batches:
+            return announced
+        scheduled = scheduled or self._length_estimator.estimate(done)
+        progress = self.progress
+        looped = self._follow_loop(progress) * done / progress if progress else 0
+        # A script may break out of a huge range where its schedule ends, and may train on after a short schedule.
+        return min((total for total in (scheduled, looped) if round(total) >= max(done, 1)), default=0)
 
     def _report_step(self, done: int) -> None:
         """Reports a step for ``nexus job show``. ``done`` counts batches, in the unit of the training's length."""

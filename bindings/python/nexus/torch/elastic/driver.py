@@ -220,7 +220,7 @@ class ElasticDriver(driver.JobDriver):
         """Reports a step for ``nexus job show``, in units, so that all ranks tell the same progress."""
         progress = self._participant.status.progress
         # The estimate follows the speed of a scheduler, which leaps when the rank joins within an epoch.
-        total = self._expected_batches or self.total or self._estimate_length(done)
+        total = self._estimate_length(done, self.rates.total or 0)
         activity.record_progress(progress, self.counter.scale.to_units(total))
         activity.report_model_progress(progress, self.version)
         activity.count_step()

@@ -173,6 +173,13 @@ class TrainState:
         """Whether ``found`` can answer without a search of the script. This base class never needs a search."""
         return True
 
+    def estimate_loop_length(self, progress: int, epoch: int) -> float:
+        """Returns the progress at which the script's loop will end, or 0. Only a subclass looks into the script."""
+        return 0
+
+    def set_epochs_left(self, epochs: range) -> None:
+        """Records the epochs of ``run.epochs`` that have not ended, for ``estimate_loop_length``."""
+
     def invalidate_search(self) -> None:
         """Makes ``found`` search again, because the script may have made more objects. Only a subclass searches."""
 
