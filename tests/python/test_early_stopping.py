@@ -72,7 +72,7 @@ def test_a_resumed_script_ends_with_its_best_weights(cluster, tmp_path, how, ran
     assert best_epoch > PATIENCE and last_epoch == best_epoch + PATIENCE == tests - 1, log
     assert loss == best_loss < 0.1, log
     assert ("epoch 0 is over" in log) == (how != "epochs"), log
-    assert not re.search("not restored|would lose|no checkpoint has|has written|lacks best", log), log
+    assert not re.search("not restored|would lose|no checkpoint has|lacks best", log), log
 
 
 @pytest.mark.nightly

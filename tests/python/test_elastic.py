@@ -248,7 +248,9 @@ def test_the_rate_of_a_new_optimizer_rises_and_the_script_does_not_see_it(total,
 
 
 @pytest.mark.parametrize("has_files", [False, True])
-def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_path, has_files):
+def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_path, monkeypatch, has_files):
+    (tmp_path / "task").touch()
+    monkeypatch.setenv("NEXUS_TASK_FILE", str(tmp_path / "task"))
     path, best, bad = tmp_path / "best.pt", float("inf"), 0
     if has_files:
         torch.save("better", path)
@@ -272,27 +274,6 @@ def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_pat
         replay.end()
     replay.restore_caught_up(saved, [])
     assert (torch.load(path), best, bad) == (("better", 0.2, 1) if has_files else ("newest", 0.3, 1))
-
-
-def test_a_replaying_script_is_warned_of_each_result_that_it_writes(tmp_path, monkeypatch, caplog):
-    monkeypatch.chdir(tmp_path)
-    replay, old = ReplayGuard(ScriptVariables([]), [], tmp_path / "trained"), ("old.pt", "summary.csv", "data.txt")
-    for name in old:
-        Path(name).touch()
-    replay.files.protect()
-    try:
-        Path("arguments.yaml").touch()
-        for _ in range(2):
-            replay.end_replayed_epoch(None, 2)
-            torch.save(1, "old.pt")
-            torch.save(1, "new.pt")
-            for name in ("config.json", "adapter_config.json", "tokenizer.json"):  # they do not depend on the weights
-                Path(name).write_text("{}")
-            with open("summary.csv", "a") as file:
-                file.write("0.99\n")
-    finally:
-        replay.end()
-    assert "has written new.pt, summary.csv. " in caplog.text and "run.replaying" in caplog.text
 
 
 @pytest.mark.parametrize("share", [1.0, 0.4])

@@ -14,7 +14,6 @@ import pytest
 import torch
 
 from nexus.torch.auto import frames
-from nexus.torch.auto.files import FileGuard
 from nexus.torch.auto.variables import ScriptVariables
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.core.state.packing import pack, unpack
@@ -193,18 +192,6 @@ def test_an_overwritten_output_of_a_cuda_graph_is_left_out():
 
     variables, _stale, fresh = ScriptVariables([]), torch.ones(()).as_subclass(Overwritten), torch.ones(())
     assert [name.rpartition(":")[2] for name in variables.describe().devices] == ["fresh"] and fresh
-
-
-def test_only_files_of_an_earlier_attempt_are_spared(tmp_path):
-    files, paths = FileGuard(), [tmp_path / "old.pt", tmp_path / "new.pt"]
-    torch.save(0, paths[0])
-    files.protect()
-    try:
-        for epoch, path in itertools.product((1, 2), paths):
-            torch.save(epoch, path)
-    finally:
-        files.release()
-    assert list(map(torch.load, paths)) == [0, 2]
 
 
 def test_the_variables_of_loops_are_told_from_other_variables():

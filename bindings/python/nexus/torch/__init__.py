@@ -12,12 +12,15 @@ from typing import TYPE_CHECKING
 
 from torch import distributed as _distributed
 
+from nexus.torch.auto import files as _files
 from nexus.torch.auto.entry import diloco
 from nexus.torch.core.rank import Refusal
 from nexus.torch.core.run import Run
 from nexus.torch.explicit import DiLoCo
 
 __all__ = ["DiLoCo", "DistributedDataParallel", "Refusal", "Run", "diloco"]
+
+_files.record_from_here()
 
 if TYPE_CHECKING or _distributed.is_available():
     from nexus.torch import backend as _backend

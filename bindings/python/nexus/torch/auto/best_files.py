@@ -70,12 +70,6 @@ def list_kept(saved: SavedObjects | None) -> set[str]:
     return {key.removeprefix(PREFIX) for key in saved.copies if key.startswith(PREFIX)} if saved else set()
 
 
-def list_replaced(saved: SavedObjects | None) -> set[str]:
-    """Returns the files that get another content anyway: they are kept, or the script keeps replacing them."""
-    files = (saved.files if saved else None) or {}
-    return list_kept(saved) | {path for path, is_replaced in files.items() if is_replaced}
-
-
 class BestFiles:
     """Watches the model files in the working directory. Only the first process of a rank does that."""
 

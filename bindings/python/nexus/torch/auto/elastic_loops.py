@@ -102,7 +102,7 @@ class ReplayLoop(ElasticLoop):
 
     def on_caught_up(self, record: EpochRecord | None) -> None:
         """Lets a script that has caught up train. It gets the record's variables."""
-        self._replay.end(record.variables if record else None)
+        self._replay.end()
         if not record:
             return
         train_state = self._driver.train_state

@@ -16,7 +16,7 @@ from typing import Any
 
 import torch
 
-from nexus.torch.auto.best_files import list_kept, list_replaced
+from nexus.torch.auto.best_files import list_kept
 from nexus.torch.auto.files import FileGuard
 from nexus.torch.auto.objects import count_trained
 from nexus.torch.auto.probe import is_numpy, sample_tensors, summarize
@@ -183,9 +183,9 @@ class ReplayGuard:
                     return bool(average)
         return False
 
-    def end(self, saved: SavedVariables | None = None) -> None:
-        """Lets a late script replace files again once it has reached the others, who have these variables."""
-        written = self.files.release(list_replaced(saved.objects if saved else None))
+    def end(self) -> None:
+        """Lets a late script replace files again once it has reached the others."""
+        written = self.files.release()
         sizes = [os.path.getsize(path) for path in written if os.path.isfile(path)]
         self._has_saved_model = any(size >= count_trained(self._models) for size in sizes)
         self.rewind.end()

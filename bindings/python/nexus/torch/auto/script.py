@@ -6,7 +6,6 @@ from collections.abc import Callable
 from itertools import count, islice
 
 from nexus.group import Group
-from nexus.torch.auto.best_files import list_replaced
 from nexus.torch.auto.counts import WHILE_ADVICE, StepVariableCheck
 from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.files import FileGuard
@@ -181,7 +180,7 @@ class ScriptState:
 
     def restore(self) -> None:
         """Gives a restarted script its saved variables at its saved position, and lets it replace files again."""
-        self.files.release(list_replaced(self._saved_variables.objects))
+        self.files.release()
         self.rewind.end()
         self._integers_before_restore = self._integers_before_restore or self._read_integers()
         self._restored_variables = self._saved_variables
