@@ -100,7 +100,9 @@ class FixedLoaderLoop(FixedLoop):
         self._engine_names: list[str] = []
         if saved:
             self._prepare_catching_up(saved)
-        elif share and not run.rank:
+            return
+        self._script.files.release()
+        if share and not run.rank:
             warn_of_schedulers(train_state.optimizers, whole_length, len(loader))
 
     def _prepare_catching_up(self, saved: Snapshot) -> None:
