@@ -294,3 +294,19 @@ def test_a_late_rank_leaves_the_rows_of_others_in_a_shared_folder(rank, tmp_path
     subprocess.run(["sh", "-c", "echo 0 >>../log"], check=True)
     guard.release()
     assert (tmp_path / "model").read_text() == "true" and (tmp_path / "log").read_text().endswith("0\n")
+
+
+@pytest.mark.parametrize(("place", "rows"), [("epoch 1", "0\n1\n"), ("of another rank", "0\n1\n2\n")])
+def test_rows_after_the_snapshot_are_not_written_twice(rank, place, rows):
+    with open("log.csv", "w") as file:
+        file.write("0\n1\n")
+        FileGuard().mark_rows("epoch 1")
+        file.write("2\n")
+    rank.start()
+    with open("log.csv", "w") as file:
+        guard = rank.catch_up(sees_other_model=False)
+        file.write("0\n1\n")
+        guard.release()
+        guard.cut_rows(place)
+        file.write("next\n")
+    assert Path("log.csv").read_text() == rows + "next\n"

@@ -30,11 +30,11 @@ from typing import Any
 
 import torch
 
-from nexus.torch.auto import writes
+from nexus.torch.auto import row_marks, writes
 from nexus.torch.auto.undo_log import Entry, UndoLog, read_entry, remove
 from nexus.torch.auto.writes import Access
 from nexus.torch.core.outcome import list_files
-from nexus.torch.core.rank import ending
+from nexus.torch.core.rank import ending, replica
 
 #: The newest files are copied up to these limits, for writers that announce nothing, such as OpenCV or a subprocess.
 _SPARE_BYTES_MAX, _SPARE_FILES_MAX = 64 << 20, 200
@@ -94,6 +94,7 @@ class _Recorder:
         self.is_catching_up = False  # Before that, the script may prepare its data, so new files are not recorded.
         self.touched: dict[str, bool] = {}  # While it catches up: whether each path is new.
         self.blocked: set[str] = set()
+        self.logs: set[str] = set()  # After ``undo``: the files that get rows.
         self._home = os.path.realpath(task_file.parent) + "/"
         self._began_ns = task_file.stat().st_mtime_ns  # The worker writes it for each attempt.
         self._end_marker = self.log.folder / f"end-{os.environ.get('NEXUS_PROCESS', '0')}"
@@ -265,6 +266,7 @@ class _Recorder:
                 self._withhold_series(held | databases)
             self._end_marker.touch()
             self._has_ended = True
+        self.logs = held.union(self._first_sizes)
         if not self._withheld:
             self.close()
 
@@ -295,6 +297,7 @@ class FileGuard:
         self._recorder = _early.pop() if _early else None
         self._has_blocked_save = False
         self._sees_other_model = False
+        self._logs: set[str] = set()
         if "NEXUS_TASK_FILE" in os.environ:
             _find_folder().parent.mkdir(exist_ok=True)
             with suppress(FileExistsError), open(_find_folder().with_name("first"), "x") as file:
@@ -327,6 +330,22 @@ class FileGuard:
         if not recorder:
             return []
         recorder.undo(keeps_new=not self._sees_other_model)
+        self._logs = recorder.logs
         return sorted(
             os.path.relpath(path) for path, is_new in recorder.touched.items() if is_new and os.path.isfile(path)
         )
+
+    def mark_rows(self, place: object) -> None:
+        """Notes the lengths of the script's files at the place of a snapshot, which ``str`` must identify."""
+        if "NEXUS_TASK_FILE" in os.environ and not replica.process and not self._recorder:
+            writes.flush_streams(_list_writing())
+            row_marks.add(_find_folder().with_name("rows"), str(place))
+
+    def cut_rows(self, place: object) -> None:
+        """After ``release``, removes the rows that came after a snapshot, because the script writes them again."""
+        logs, self._logs = self._logs, set()
+        if logs and not replica.process:
+            row_marks.cut(_find_folder().with_name("rows"), str(place), logs)
+            for number, path in _list_writing().items():
+                if path in logs:
+                    os.lseek(number, 0, os.SEEK_END)

@@ -214,6 +214,7 @@ class FixedLoaderLoop(FixedLoop):
         """Adds the position in the data, the script's variables and any accumulated gradients to a snapshot."""
         position, values, objects = self._last_epoch.rewind(snapshot) or (self._epochs.position, None, None)
         snapshot.position = position.encode()
+        self._script.files.mark_rows((position.epoch, position.batches_given))
         snapshot.script = self._script.describe(values, for_others, objects)
         snapshot.gradients = read_gradients(self._driver.train_state.optimizers) if position.pending_batches else {}
 
@@ -229,6 +230,7 @@ class FixedLoaderLoop(FixedLoop):
                 self._save_first_state()
             return
         position = Position(*saved.position)
+        self._script.files.cut_rows((position.epoch, position.batches_given))
         self._epochs.position = position
         self._script.watch_step_variables(position, saved.steps, _count_saved_batches(saved))
         # The engines were restored before the loop.
