@@ -13,8 +13,9 @@ import numpy
 import pytest
 import torch
 
-from nexus.torch.auto import files
+from nexus.torch.auto import best_files, files
 from nexus.torch.auto.files import FileGuard
+from nexus.torch.core.state import SavedObjects
 
 
 class Rank:
@@ -310,3 +311,18 @@ def test_rows_after_the_snapshot_are_not_written_twice(rank, place, rows):
         guard.cut_rows(place)
         file.write("next\n")
     assert Path("log.csv").read_text() == rows + "next\n"
+
+
+@pytest.mark.parametrize("epochs", [1, 3])
+def test_a_best_model_is_kept_while_it_improves_in_each_epoch(rank, epochs):
+    watch, saved = best_files.BestFiles(lambda: 100), SavedObjects()
+    watch.begin()
+    os.mkdir("best")
+    for epoch in range(epochs):
+        for path in ("best.pt", "best/model.bin", "last.pt", f"best-{epoch}.pt"):
+            Path(path).write_text("x" * (100 + epoch))
+        for path in ("best/config.json", "log.csv"):
+            append(path, "x")
+        watch.begin_epoch()
+    watch.add_to(saved)
+    assert best_files.list_kept(saved) == {"best.pt", "best/model.bin", "best/config.json"}

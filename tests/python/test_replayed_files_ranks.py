@@ -42,7 +42,9 @@ def train():
 
 @pytest.mark.parametrize("is_elastic", [False, pytest.param(True, marks=pytest.mark.nightly)])
 def test_a_restarted_rank_has_one_row_for_each_epoch(cluster, is_elastic):
-    job = cluster.submit(train, gang={"min": 1, "max": 1, "elastic": is_elastic}, restart={"attempts": 5, "delay": "100ms"})
+    job = cluster.submit(
+        train, gang={"min": 1, "max": 1, "elastic": is_elastic}, restart={"attempts": 5, "delay": "100ms"}
+    )
     phase, log = cluster.wait(job, 300), cluster.nexus("job", "logs", job)
     assert phase == "succeeded", log
     assert f"result epoch 0 1 2 3 4 5 6 7{' False' * EPOCHS}\n" in log, log

@@ -1,12 +1,14 @@
 """Keeps the files in which a script has its best model, because the variable with its best loss is kept too.
 
 Such a file is as large as the model, and the script replaces it after some epochs, but not in a regular rhythm. A file
-that is replaced regularly has nothing that a checkpoint lacks, and would only slow the checkpoints down.
+that is replaced regularly has nothing that a checkpoint lacks, and would only slow the checkpoints down. But
+a model improves in each of its first epochs, so a file also counts if it has "best" in its name or its folder's.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -52,6 +54,11 @@ class _Saves:
 
     def is_irregular(self, epoch: int) -> bool:
         return not self.is_regular or 0 < self.interval <= epoch - self.last_epoch
+
+
+def _is_named_best(path: str) -> bool:
+    """Returns False for best-7.pt, because the script may keep any number of such files."""
+    return any("best" in name.lower() and not re.search(r"[-_=]\d", name) for name in PurePath(path).parts[-2:])
 
 
 def _read(path: str) -> torch.Tensor:
@@ -129,7 +136,10 @@ class BestFiles:
         """Adds the files with a best model and those saved together with them, and the names of all model files."""
         models = {path: saves for path, saves in self._saves.items() if saves.is_model}
         best = [saves for saves in models.values() if saves.is_irregular(self._epoch)]
-        kept = [path for path, saves in self._saves.items() if saves in best] if best else []
+        named = [saves for path, saves in models.items() if _is_named_best(path)]
+        kept = [
+            path for path, saves in self._saves.items() if saves in best or (saves in named and _is_named_best(path))
+        ]
         for path, content in self._read_contents(kept, BYTES_MAX):
             saved.values[PREFIX + path] = "file", content
             saved.copies.append(PREFIX + path)
