@@ -36,7 +36,7 @@ class Rank:
         """Kills the present attempt, and runs the next one up to its ``import nexus.torch``."""
         for hook in self.exit_hooks:
             if hook.__name__ == "close":
-                hook.__self__._events = frozenset()
+                hook.__self__._stop_listening()
         self.exit_hooks.clear()
         torch.save = torch.serialization.save
         self.attempt += 1

@@ -18,7 +18,6 @@ import glob
 import os
 import re
 import stat
-import sys
 import threading
 import zipfile
 from collections import Counter
@@ -30,6 +29,7 @@ from typing import Any
 
 import torch
 
+from nexus.group import in_job
 from nexus.torch.auto import row_marks, writes
 from nexus.torch.auto.undo_log import Entry, UndoLog, read_entry, remove
 from nexus.torch.auto.writes import Access
@@ -102,7 +102,6 @@ class _Recorder:
         self._lock = threading.RLock()
         self._is_busy = False
         self._has_ended = False
-        self._events = writes.EVENTS
         self._first_sizes: dict[str, int] = {}  # Of the files that get rows.
         self._of_threads: set[str] = set()
         self._withheld: set[str] = set()
@@ -115,7 +114,7 @@ class _Recorder:
         self._save: Any = functools.update_wrapper(functools.partial(self._guard_save), torch.save)
         torch.save = self._save
         writes.watch_safetensors()
-        sys.addaudithook(self._on_event)
+        self._stop_listening = writes.listen(self._on_event)
         ending.call_at_any_exit(self.close)
 
     @contextmanager
@@ -136,13 +135,11 @@ class _Recorder:
         return bool(entry.mode) and entry.modified_ns <= self._began_ns
 
     def _on_event(self, event: str, arguments: tuple[Any, ...]) -> None:
-        if event in self._events and os.getpid() == self._pid:
-            self._on_access(event, arguments)
-
-    def _on_access(self, event: str, arguments: tuple[Any, ...]) -> None:
+        if os.getpid() != self._pid:  # The workers of a loader may fill caches.
+            return
         with self._lock:
             # The simulator of trainings has many ranks in one process.
-            if self._is_busy or "NEXUS_TASK_FILE" not in os.environ or _find_folder() != self.log.folder:
+            if self._is_busy or not in_job() or _find_folder() != self.log.folder:
                 return
             for path, access in writes.list_accesses(event, arguments, with_reads=self._has_ended):
                 if self._has_ended:
@@ -271,8 +268,8 @@ class _Recorder:
             self.close()
 
     def close(self) -> None:
-        """Ends all recording, because an audit hook cannot be removed. Deletes the withheld files."""
-        self._events = frozenset()
+        """Ends all recording, and deletes the withheld files."""
+        self._stop_listening()
         for path in self._withheld:
             remove(self.log.locate(path).with_suffix(".withheld"))
 
@@ -298,7 +295,7 @@ class FileGuard:
         self._has_blocked_save = False
         self._sees_other_model = False
         self._logs: set[str] = set()
-        if "NEXUS_TASK_FILE" in os.environ:
+        if in_job():
             _find_folder().parent.mkdir(exist_ok=True)
             with suppress(FileExistsError), open(_find_folder().with_name("first"), "x") as file:
                 file.write(_find_folder().name)
@@ -310,6 +307,8 @@ class FileGuard:
 
     def protect(self) -> None:
         """Marks the beginning of the catching up. Further calls do nothing."""
+        if not in_job():
+            return
         self._recorder = self._recorder or _Recorder()
         if not self._recorder.is_catching_up:
             self._recorder.begin_catching_up()
@@ -337,7 +336,7 @@ class FileGuard:
 
     def mark_rows(self, place: object) -> None:
         """Notes the lengths of the script's files at the place of a snapshot, which ``str`` must identify."""
-        if "NEXUS_TASK_FILE" in os.environ and not replica.process and not self._recorder:
+        if in_job() and not replica.process and not self._recorder:
             writes.flush_streams(_list_writing())
             row_marks.add(_find_folder().with_name("rows"), str(place))
 

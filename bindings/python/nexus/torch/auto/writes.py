@@ -16,6 +16,7 @@ import os
 import sys
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
+from types import FunctionType
 from typing import Any
 
 from nexus.torch.auto.process import list_descriptors
@@ -74,6 +75,19 @@ def list_accesses(event: str, arguments: tuple[Any, ...], with_reads: bool) -> I
         yield _resolve(path, None), Access.READ
     else:
         yield _resolve(path, arguments[-1]), Access.RENAME
+
+
+def listen(handle: Callable[[str, tuple[Any, ...]], None]) -> Callable[[], None]:
+    """Calls a function for each of ``EVENTS`` in any thread. Returns a function that ends that."""
+    handlers = dict.fromkeys(EVENTS, handle)
+
+    def hook(event: str, arguments: tuple[Any, ...]) -> None:
+        if handler := handlers.get(event):
+            handler(event, arguments)
+
+    # A hook cannot be removed. With this module's globals, it would keep PyTorch alive at the exit of Python.
+    sys.addaudithook(FunctionType(hook.__code__, {}, closure=hook.__closure__))
+    return handlers.clear
 
 
 def announce(path: Any) -> None:
