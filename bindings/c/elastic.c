@@ -397,6 +397,43 @@ int nexus_pass_end (nexus_elastic_t *elastic, uint64_t number, nexus_error_t *er
     return unlock (elastic->group, 0);
 }
 
+int nexus_pass_leave (nexus_elastic_t *elastic, uint64_t number, uint64_t batches, nexus_error_t *error)
+{
+    if (check_number ("batches", batches, 0, COORDINATION_BATCHES_MAX, error) < 0)
+        return -1;
+    participant_t *participant = lock (elastic, error);
+    if (!participant)
+        return -1;
+    participant_leave_pass (participant, number, batches, clock_now_ns ());
+    return unlock (elastic->group, 0);
+}
+
+int nexus_pass_share (nexus_elastic_t *elastic, double *ret_share, nexus_error_t *error)
+{
+    const participant_t *participant =
+        check_pointer ("ret_share", ret_share, error) < 0 ? NULL : lock (elastic, error);
+    if (!participant)
+        return -1;
+    *ret_share = participant->stint.share;
+    return unlock (elastic->group, 0);
+}
+
+int nexus_elastic_follow (nexus_elastic_t *elastic, double position, double rate,
+                          nexus_rank_0_t *ret_rank_0, nexus_error_t *error)
+{
+    if (!is_within (position, COORDINATION_SPEED_MAX) || !is_within (rate, COORDINATION_SPEED_MAX))
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "expected a position and a rate from 0 to 10^15, found %g and %g", position, rate);
+    participant_t *participant =
+        check_pointer ("ret_rank_0", ret_rank_0, error) < 0 ? NULL : lock (elastic, error);
+    if (!participant)
+        return -1;
+    participant->rate = (rate_sample_t){position, rate};
+    const stint_t *stint = &participant->stint;
+    *ret_rank_0 = (nexus_rank_0_t){stint->rank_0_rate.position, stint->rank_0_rate.rate, stint->rank_0_ended_at != 0};
+    return unlock (elastic->group, 0);
+}
+
 int nexus_pass_note (nexus_elastic_t *elastic, void *data, size_t size, size_t *ret_size,
                      nexus_error_t *error)
 {

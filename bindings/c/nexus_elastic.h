@@ -200,6 +200,23 @@ NEXUS_EXPORT int nexus_pass_begin (nexus_elastic_t *elastic, uint64_t number, ui
                                    const void *note, size_t size, nexus_error_t *error);
 /*  Ends a pass for all ranks. Its untrained batches are skipped. */
 NEXUS_EXPORT int nexus_pass_end (nexus_elastic_t *elastic, uint64_t number, nexus_error_t *error);
+/*  Says that this rank's loop has left a pass with leases after so many batches of the group. The rank gives its leases
+    back, and the others train on. The pass ends when all batches before the place of rank 0 are trained, or when no
+    rank can train on. The untrained batches before that place then go into the next pass, and later ones are skipped. */
+NEXUS_EXPORT int nexus_pass_leave (nexus_elastic_t *elastic, uint64_t number, uint64_t batches,
+                                   nexus_error_t *error);
+/*  Returns which part of the untrained batches this rank will get at the present speeds, from 0 to 1. */
+NEXUS_EXPORT int nexus_pass_share (nexus_elastic_t *elastic, double *ret_share, nexus_error_t *error);
+
+typedef struct {
+    double position, rate; /* as it has last told them; 0: not known */
+    int has_ended;         /* its program has ended the training */
+} nexus_rank_0_t;
+
+/*  Tells the learning rate that this rank has at a position of its training, and returns that of rank 0. Both numbers
+    are from 0 to 10^15. */
+NEXUS_EXPORT int nexus_elastic_follow (nexus_elastic_t *elastic, double position, double rate,
+                                       nexus_rank_0_t *ret_rank_0, nexus_error_t *error);
 /*  Copies up to size bytes of the note of the newest pass that has begun; *ret_size gets its whole size. */
 NEXUS_EXPORT int nexus_pass_note (nexus_elastic_t *elastic, void *data, size_t size,
                                   size_t *ret_size, nexus_error_t *error);

@@ -11,6 +11,9 @@ enum {
     TAKINGS_MAX = 32, /* in one decision, because each one looks at all ranks */
 };
 #define LEASE_NS_MIN 250e6
+/*  Ranks without a free step cannot repeat the batches of a stalled or lost rank, so they wait so long for it. */
+#define STALL_NS_MAX   INT64_C (10000000000)
+#define RESTART_NS_MAX INT64_C (30000000000)
 
 /*  Returns whether a rank should have reported the end of its leases, and the others should not wait to learn
     whether it is lost. That would save its unmerged batches, but in a large job each step of waiting costs more. */
@@ -206,6 +209,29 @@ void grants_make (grants_t *self, peers_t *peers, const position_t *position, in
             slowest = find_slowest (peers, now_ns);
             takings++;
         }
+}
+
+bool grants_is_left (const grants_t *self, const peers_t *peers, const position_t *position,
+                     uint64_t *ret_batches)
+{
+    uint64_t left_at = 0;
+    bool has_trainer = false, has_rank_0_left = false;
+    for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
+        const int64_t away_ns = peers->now_ns - peer->healthy_ns;
+        if (!peer->trains) {
+            has_trainer |= peer->healthy_ns && !peer->state.has_left && away_ns < RESTART_NS_MAX;
+        } else if (!peer->state.left_at || peer->state.begun != position->opening.begun) {
+            has_trainer |= peer->role == RANK_PROMPT && away_ns < STALL_NS_MAX;
+        } else if (!has_rank_0_left) {
+            has_rank_0_left = peer == peers->items;
+            left_at = most_of (left_at, peer->state.left_at);
+        }
+    }
+    if (!left_at)
+        return false;
+    *ret_batches = least_of (left_at - 1, position->opening.batches);
+    const uint64_t end = position_place (position->counters.passes, *ret_batches);
+    return !has_trainer || (has_rank_0_left && !intervals_size_within (&self->untrained, 0, end));
 }
 
 void grants_clear (peers_t *peers)

@@ -23,6 +23,10 @@ typedef struct {
 void grants_count (grants_t *self, peers_t *peers, const position_t *position);
 /*  Gives leases to the ranks that want some. Call it after grants_count. */
 void grants_make (grants_t *self, peers_t *peers, const position_t *position, int64_t now_ns);
+/*  Returns whether the open pass must end because loops have left it: all before the place of rank 0 is trained,
+    or no rank is left to train it. *ret_batches gets that place, or else the furthest one. */
+bool grants_is_left (const grants_t *self, const peers_t *peers, const position_t *position,
+                     uint64_t *ret_batches);
 /*  Ends all leases, at the end of a pass or of a timeline. */
 void grants_clear (peers_t *peers);
 void grants_free (grants_t *self);

@@ -2,6 +2,7 @@
 
 #include "runtime/planted.h"
 
+#include <math.h>
 #include <stdio.h>
 
 enum {
@@ -197,14 +198,16 @@ static bool ends_closed_stream (const peer_t *peer, const position_t *position)
            peer->state.begun <= counters->passes;
 }
 
-/*  Ends the open pass if all of it is trained, or if a rank has left it. Returns whether it has. */
+/*  Ends the open pass if all of it is trained, if a rank ends it, or if the ranks have left it. Returns whether it has. */
 static bool end_pass (machine_t *self)
 {
     position_t *position = &self->position;
     group_counters_t *counters = &position->counters;
     const bool has_leases = position_has_leases (position);
     const bool is_complete = has_leases && !self->grants.untrained.count;
-    uint64_t ends = counters->passes + is_complete;
+    uint64_t reached = 0;
+    const bool is_left = has_leases && grants_is_left (&self->grants, &self->peers, position, &reached);
+    uint64_t ends = counters->passes + (is_complete || is_left);
     /*  A stream that only gets a new note needs no closing cycle. */
     bool closes = has_leases;
     for (const peer_t *peer = self->peers.items; peer < self->peers.items + self->peers.count; peer++)
@@ -215,6 +218,10 @@ static bool end_pass (machine_t *self)
     ends = most_of (ends, self->offer.begun ? self->offer.begun - 1 : 0);
     if (ends == counters->passes || (closes && !self->rounds.may_open_cycle))
         return false;
+    if (is_left) { /* these batches are free again, as those of a lost rank are */
+        const uint64_t first = position_place (counters->passes, 0);
+        position_add_trained (position, &(intervals_t){.items = &(interval_t){first, first + reached}, .count = 1});
+    }
     position_end_passes (position, ends, !is_complete);
     grants_clear (&self->peers);
     if (closes)
@@ -357,6 +364,8 @@ static rank_directive_t make_common_directive (const machine_t *self, arena_t *a
                               .is_closed = self->is_closed,
                               .link_rate = self->rounds.link_rate,
                               .ended_at = self->ended_at,
+                              .knows_left_at = true,
+                              .rate = self->peers.count ? self->peers.items[0].state.rate : (rate_sample_t){0},
                               .classes = {(link_class_t *)self->classes.items, self->classes.count}};
 }
 
@@ -402,6 +411,7 @@ void machine_decide (machine_t *self, int64_t now_ns, machine_send_fn *send, voi
             directive.is_founder = self->timelines.founder == (int)rank;
             directive.is_leader = self->peers.leader == (int)rank;
             directive.role = (int)peer->role;
+            directive.share = peer->has_share ? fmin (1, 1 / (peer->batch_ns * self->peers.speed)) : 0;
             directive.leased =
                 intervals_encode (&peer->leased, COORDINATION_RANK_RANGES_MAX, &arena);
             trim_position (self, peer, directive.is_leader, now_ns, &directive.position);

@@ -14,6 +14,7 @@
 #define PIECE_NS       MS_NS (50)  /* of work that the program gets at once */
 #define QUEUE_NS_MIN   MS_NS (100) /* of work in the queue, besides the time for a request */
 #define UNANSWERED_NS  MS_NS (10000)
+#define LEFT_NS_MAX    MS_NS (30000)
 
 enum {
     QUEUE_BATCHES_MIN = 16,
@@ -326,7 +327,8 @@ static bool takes_leases (const participant_t *self)
 {
     const stint_t *stint = &self->stint;
     return stint->trains && position_has_leases (&self->position) &&
-           stint->pass.begun == self->position.opening.begun && stint->ends < stint->pass.begun;
+           stint->pass.begun == self->position.opening.begun && stint->ends < stint->pass.begun &&
+           !stint->left_at;
 }
 
 static bool is_between_passes (const participant_t *self)
@@ -378,7 +380,7 @@ static bool wants_lease (const participant_t *self)
     const uint64_t step = most_of (self->width, self->step_batches);
     const uint64_t ahead_ns = QUEUE_NS_MIN + timing_request_ns (&self->timing);
     const uint64_t ahead = self->timing.steps.unit_ns ? ahead_ns / self->timing.steps.unit_ns : 0;
-    return self->stint.trains && self->stint.pass.batches &&
+    return self->stint.trains && self->stint.pass.batches && !self->stint.left_at &&
            self->stint.pass.begun > most_of (self->position.counters.passes, self->stint.ends) &&
            holdings->unmerged.count < UNMERGED_MAX && !is_stale (self) &&
            intervals_size (&holdings->queued) <
@@ -404,7 +406,7 @@ void participant_begin_pass (participant_t *self, const pass_opening_t *pass, in
     position_copy_opening (&stint->pass, pass);
     stint->holdings.issued.count = stint->holdings.queued.count = 0;
     stint->is_working = self->is_due = true;
-    stint->stray_steps = 0;
+    stint->stray_steps = stint->left_at = 0;
     if (pass->batches) { /* what the program does between two passes is no step */
         timing_begin_step (&self->timing, now_ns);
         wait_for_lease (self, now_ns);
@@ -422,6 +424,19 @@ void participant_end_pass (participant_t *self, uint64_t number, int64_t now_ns)
         self->stint.ends = number + 1;
         self->is_due = true;
     }
+}
+
+void participant_leave_pass (participant_t *self, uint64_t number, uint64_t batches, int64_t now_ns)
+{
+    stint_t *stint = &self->stint;
+    participant_touch (self, now_ns);
+    if (stint->pass.begun != number + 1 || stint->left_at)
+        return;
+    stint->left_at = batches + 1;
+    stint->left_ns = (uint64_t)now_ns;
+    stint->holdings.queued.count = stint->holdings.issued.count = 0;
+    wait_for_lease (self, now_ns);
+    self->is_due = true;
 }
 
 participant_lease_t participant_next_lease (participant_t *self, int64_t now_ns)
@@ -878,7 +893,9 @@ static rank_state_t describe (const participant_t *self, int64_t now_ns)
                           .knows_roles = self->knows_roles,
                           .own_class = own_class,
                           .prompt_rate = self->prompt_rate,
-                          .late_rate = self->late_rate};
+                          .late_rate = self->late_rate,
+                          .left_at = stint->left_at,
+                          .rate = self->rate};
 }
 
 static record_ints_t encode_and_clear (intervals_t *places, arena_t *arena)
@@ -993,6 +1010,13 @@ static void take_orders (participant_t *self, const rank_directive_t *directive)
     for (size_t i = 0; i < stint->classes.count; i++)
         stint->classes.items[i] = directive->classes.items[i];
     stint->rank_0_ended_at = directive->ended_at;
+    stint->rank_0_rate = directive->rate;
+    stint->share = directive->share;
+    /*  A coordinator of release 0.6.0 would wait for ever. */
+    if (stint->left_at && !directive->knows_left_at &&
+        (stint->left_at <= stint->pass.batches || stint->ranks == 1 ||
+         self->sequence > stint->left_ns + LEFT_NS_MAX))
+        stint->ends = most_of (stint->ends, stint->pass.begun);
     stint->awaited_note = directive->position.opening.batches ? 0 : directive->position.opening.begun;
     if (directive->is_closed)
         stint->closed = most_of (stint->closed, directive->position.counters.closing);

@@ -32,6 +32,7 @@ typedef struct {
     uint64_t base_round; /* its base, if it reads one now, has at least this round */
     pass_opening_t pass; /* that the program has entered; owns its note */
     uint64_t ends, wants_round;
+    uint64_t left_at, left_ns; /* as in its reports, and since when */
     uint64_t lates;    /* a bit for each fragment: a late push of it may still wait for a round */
     uint64_t closed;   /* the last closing round of which the coordinator has said is_closed */
     uint64_t credit;   /* batches times fragments since its last sends */
@@ -51,6 +52,8 @@ typedef struct {
     bool is_leader;
     rank_role_t role;
     link_classes_t classes;
+    rate_sample_t rank_0_rate;
+    double share;
     uint64_t ranks, dropped, round_limit, others_unmerged, rank_0_ended_at;
     intervals_t expected[2]; /* by "is closing" */
     uint64_t grace_ns[2];
@@ -66,6 +69,7 @@ typedef struct {
     bool is_open, has_left;
     uint64_t model, seed, fragments;
     merge_pace_t proposal;
+    rate_sample_t rate;
     bool knows_roles;
     link_class_t own_class;          /* without its rate */
     uint64_t prompt_rate, late_rate; /* as in its reports */
@@ -155,6 +159,7 @@ void participant_propose_roles (participant_t *self, const link_class_t *own, ui
 
 void participant_begin_pass (participant_t *self, const pass_opening_t *pass, int64_t now_ns);
 void participant_end_pass (participant_t *self, uint64_t number, int64_t now_ns);
+void participant_leave_pass (participant_t *self, uint64_t number, uint64_t batches, int64_t now_ns);
 participant_lease_t participant_next_lease (participant_t *self, int64_t now_ns);
 /*  lease may be NULL. */
 int participant_trained (participant_t *self, const participant_lease_t *lease, uint64_t batches,

@@ -75,7 +75,8 @@ void peers_count (peers_t *self, const position_t *position, int64_t now_ns)
     for (size_t rank = self->count; rank-- > 0;) {
         peer_t *peer = &self->items[rank];
         const bool comes_soon = peer->is_healthy && now_ns - peer->contributed_ns < BETWEEN_PASSES_NS;
-        peer->has_share = peer->role != RANK_IDLE && (peer->is_in_pass || comes_soon);
+        const bool has_left_pass = peer->is_in_pass && peer->state.left_at;
+        peer->has_share = peer->role != RANK_IDLE && (peer->is_in_pass || comes_soon) && !has_left_pass;
     }
     count_speeds (self);
 }

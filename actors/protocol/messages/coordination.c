@@ -20,6 +20,9 @@ RECORD_ENUM_DEFINE (rank_role, RANK_ROLES)
 #define RECORD_SELF link_class_t
 RECORD_DEFINE (link_class, 0, 0, "Ranks of an elastic job whose links are similar.", LINK_CLASS)
 #undef RECORD_SELF
+#define RECORD_SELF rate_sample_t
+RECORD_DEFINE (rate_sample, 0, 0, "The learning rate of a rank at a place in its training.", RATE_SAMPLE)
+#undef RECORD_SELF
 #define RECORD_SELF rank_state_t
 RECORD_DEFINE (rank_state, 0, 0, "What a rank of an elastic job does.", RANK_STATE)
 #undef RECORD_SELF

@@ -95,6 +95,11 @@ RECORD_ENUM (rank_role, RANK_ROLES)
     F (UINT, cores,       _, .since = 6, .max = COORDINATION_COUNT_MAX, .doc = "... and its processor's cores.")
 RECORD_DECLARE (link_class, LINK_CLASS)
 
+#define RATE_SAMPLE(F) \
+    F (REAL, position, _, .max = COORDINATION_SPEED_MAX, .doc = "A place in the training, on which the programs agree.") \
+    F (REAL, rate,     _, .max = COORDINATION_SPEED_MAX, .doc = "The learning rate of the inner optimizer there; 0: not known.")
+RECORD_DECLARE (rate_sample, RATE_SAMPLE)
+
 #define RANK_STATE(F) \
     F (BOOL,   trains,      _, .doc = "It has the base of its timeline.") \
     F (BOOL,   contributes, _, .doc = "It is in the open pass, or has unmerged batches.") \
@@ -124,7 +129,9 @@ RECORD_DECLARE (link_class, LINK_CLASS)
     F (BOOL,   knows_roles, _, .since = 6, .doc = "Its program follows its role.") \
     F (RECORD, own_class,   link_class, .since = 6, .doc = "This rank alone.") \
     F (UINT,   prompt_rate, _, .since = 6, .max = COORDINATION_COUNT_MAX, .unit = "bytes", .doc = "It proposes that a prompt rank needs this uplink; 0: no proposal.") \
-    F (UINT,   late_rate,   _, .since = 6, .max = COORDINATION_COUNT_MAX, .unit = "bytes", .doc = "The same for a late rank.")
+    F (UINT,   late_rate,   _, .since = 6, .max = COORDINATION_COUNT_MAX, .unit = "bytes", .doc = "The same for a late rank.") \
+    F (UINT,   left_at,     _, .since = 7, .max = COORDINATION_COUNT_MAX, .doc = "Its loop has left its pass after so many batches, plus 1; 0: it has not.") \
+    F (RECORD, rate,        rate_sample, .since = 7, .doc = "Its latest one.")
 RECORD_DECLARE (rank_state, RANK_STATE)
 
 #define RANK_REPORT(F) \
@@ -166,7 +173,10 @@ RECORD_DECLARE (round_plan, ROUND_PLAN)
     F (UINT,   unmerged,       _, .since = 6, .doc = "The sum of that field of the other ranks.") \
     F (UINT,   ended_at,       _, .since = 6, .doc = "That field of rank 0, whose model is the result of the job.") \
     F (ENUM,   role,           rank_role, .since = 6, .doc = "Of this rank.") \
-    F (RECORDS, classes,       link_class, .since = 6, .max = COORDINATION_CLASSES_MAX, .doc = "The ranks that train, the fastest links first.")
+    F (RECORDS, classes,       link_class, .since = 6, .max = COORDINATION_CLASSES_MAX, .doc = "The ranks that train, the fastest links first.") \
+    F (REAL,   share,          _, .since = 7, .max = 1, .doc = "The part of this rank in the speed of the ranks that take batches.") \
+    F (BOOL,   knows_left_at,  _, .since = 7, .doc = "It ends a pass that the ranks have left.") \
+    F (RECORD, rate,           rate_sample, .since = 7, .doc = "That field of rank 0.")
 RECORD_DECLARE (rank_directive, RANK_DIRECTIVE)
 
 /* clang-format on */

@@ -141,6 +141,21 @@ class Links(NamedTuple):
     """The fastest links first. It is empty until the coordinator has told them."""
 
 
+class Rank0(NamedTuple):
+    """What rank 0 has last said with :meth:`Coordinator.follow`. 0 is not known."""
+
+    position: float
+    rate: float
+    has_ended: bool
+    """Its program has ended the training."""
+
+
+class _Rank0(c.Structure):
+    """``nexus_rank_0_t``."""
+
+    _fields_ = [("position", c.c_double), ("rate", c.c_double), ("has_ended", c.c_int)]
+
+
 class _LinkClass(c.Structure):
     """``nexus_link_class_t``."""
 
@@ -399,6 +414,25 @@ class Coordinator:
     def end_pass(self, number: int) -> None:
         """Ends a pass for all ranks, as after ``break``. ``status.passes`` follows when the closing cycle opens."""
         self._locked("nexus_pass_end", _unsigned("number", number))
+
+    def leave_pass(self, number: int, batches: int) -> None:
+        """Says that this rank's loop has left a pass after so many batches of the group, and gives its leases back.
+
+        The pass ends when all batches before the place of rank 0 are trained, or when no rank can train on. The
+        untrained batches before that place then go into the next pass, and later ones are skipped."""
+        self._locked("nexus_pass_leave", _unsigned("number", number), _unsigned("batches", batches))
+
+    def share(self) -> float:
+        """Returns which part of the untrained batches this rank will get at the present speeds, from 0 to 1."""
+        share = c.c_double()
+        self._locked("nexus_pass_share", c.byref(share))
+        return share.value
+
+    def follow(self, position: float, rate: float) -> Rank0:
+        """Tells the learning rate that this rank has at a position of its training, and returns that of rank 0."""
+        raw = _Rank0()
+        self._locked("nexus_elastic_follow", position, rate, c.byref(raw))
+        return Rank0(raw.position, raw.rate, bool(raw.has_ended))
 
     def next_lease(self) -> Lease | None:
         """Returns the next batches to train; None: there are none now. It requests leases ahead by itself.

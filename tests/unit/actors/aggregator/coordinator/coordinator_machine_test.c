@@ -248,6 +248,59 @@ static void a_break_skips_the_rest_but_not_what_a_lost_rank_has_trained (void **
     free_job (job);
 }
 
+static void a_left_pass_ends_when_all_before_the_place_of_rank_0_is_trained (void **state)
+{
+    (void)state;
+    job_model_t *job = new_job (2);
+    begin (job, 0, 0, 100, "");
+    begin (job, 1, 0, 100, "");
+    exchange (job, 1);
+    train (job, 0);
+    participant_leave_pass (&job->ranks[0], 0, 34, job->now_ns);
+    size_t trained = 1;
+    for (exchange (job, 2); !participant_status (job->ranks).passes; exchange (job, 2)) {
+        const participant_lease_t lease = train (job, 1);
+        trained += lease.stop - lease.start;
+    }
+    const participant_status_t status = participant_status (job->ranks);
+    /*  Rank 1 asks for the batches of rank 0 when it has trained 16 of its own lease. */
+    assert_true (trained == 34 + 16 && status.progress == trained && !status.dropped);
+    free_job (job);
+}
+
+static void batches_for_which_no_rank_has_a_step_go_into_the_next_pass (void **state)
+{
+    (void)state;
+    job_model_t *job = new_job (2);
+    begin (job, 0, 0, 10, "");
+    begin (job, 1, 0, 10, "");
+    exchange (job, 1);
+    train (job, 0);
+    participant_leave_pass (&job->ranks[1], 0, 3, job->now_ns);
+    exchange (job, 2);
+    assert_int_equal (participant_status (job->ranks).passes, 0); /* only rank 0 decides */
+    participant_leave_pass (&job->ranks[0], 0, 10, job->now_ns);
+    exchange (job, 2);
+    const participant_status_t status = participant_status (job->ranks);
+    assert_true (status.passes == 1 && status.progress == 10 && status.dropped == 9);
+    begin (job, 0, 1, 10, "");
+    exchange (job, 1);
+    const participant_lease_t lease = train (job, 0);
+    assert_true (lease.number == 1 && lease.origin == 0 && lease.start == 1);
+    free_job (job);
+}
+
+static void all_ranks_learn_the_rate_of_rank_0 (void **state)
+{
+    (void)state;
+    job_model_t *job = new_job (2);
+    job->ranks[0].rate = (rate_sample_t){2, 0.5};
+    job->ranks[1].rate = (rate_sample_t){3, 0.25};
+    exchange (job, 1);
+    assert_true (record_equal (&rate_sample_record, &job->ranks[1].stint.rank_0_rate, &job->ranks[0].rate));
+    free_job (job);
+}
+
 static void rejected_batches_are_leased_again (void **state)
 {
     (void)state;
@@ -371,7 +424,7 @@ static void messages_stay_small_with_1000_ranks_and_a_billion_batches (void **st
             merge (job, rank, true);
         }
         exchange (job, 1);
-        assert_true (job->report_bytes / ranks < 200 && job->directive_bytes / ranks < 200);
+        assert_true (job->report_bytes / ranks < 210 && job->directive_bytes / ranks < 210);
     }
     assert_int_equal (intervals_size (&trained), batches);
     assert_int_equal (participant_status (&job->ranks[ranks - 1]).progress, batches);
@@ -561,6 +614,9 @@ int main (void)
         cmocka_unit_test (a_rank_that_cuts_its_own_steps_takes_the_first_length),
         cmocka_unit_test (a_batch_is_not_merged_if_a_part_of_it_was_rejected),
         cmocka_unit_test (a_break_skips_the_rest_but_not_what_a_lost_rank_has_trained),
+        cmocka_unit_test (a_left_pass_ends_when_all_before_the_place_of_rank_0_is_trained),
+        cmocka_unit_test (batches_for_which_no_rank_has_a_step_go_into_the_next_pass),
+        cmocka_unit_test (all_ranks_learn_the_rate_of_rank_0),
         cmocka_unit_test (rejected_batches_are_leased_again),
         cmocka_unit_test (a_stream_gets_new_notes_without_a_closing_cycle),
         cmocka_unit_test (a_restore_repeats_what_was_not_merged),
