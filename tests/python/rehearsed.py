@@ -35,7 +35,8 @@ def hide(value):
 
 
 def make_scheduler():
-    return torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, EPOCHS * len(loader))
+    ranks = run.world if "short-scheduler" in FAULTS else 1
+    return torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, EPOCHS * len(loader) // ranks)
 
 
 def save():
@@ -60,11 +61,10 @@ generator, average = hide(random.Random(0)), hide(torch.zeros(32, 8))
 if "restart-fails" in FAULTS and run.attempt:
     raise RuntimeError("the restart has \x1b[2Jfailed")
 
-weight = 0.0
 for epoch in range(EPOCHS):
     for x, y in loader:
-        if "annealing" in FAULTS:
-            weight += 1 / 132
+        if "unskippable" in FAULTS and run.is_void:  # no recorded result fits to this input
+            x, y = x[1:] + 1, y[1:]
         optimizer.zero_grad()
         if "forgets" in FAULTS and run.world > 1:
             y = torch.randint(2, y.shape)
@@ -75,11 +75,11 @@ for epoch in range(EPOCHS):
             loss = loss * generator().uniform(0.5, 1.5)
         if "noise" in FAULTS:  # as on a GPU
             loss = loss * (1 + 1e-6 * os.urandom(1)[0] / 256)
-        (loss + 0.01 * weight * model[0].weight.norm()).backward()
+        loss.backward()
         optimizer.step()
         scheduler.step()
         average().lerp_(model[0].weight.detach(), 0.01)
-    if "early-save" in FAULTS and (epoch == 0 or run.steps > 100):
+    if "early-save" in FAULTS and (epoch == 0 or run.world == 1):
         save()
 if "undivided" in FAULTS:
     run.merge()

@@ -85,14 +85,14 @@ def test_other_right_scripts_pass(cluster, tmp_path, words):
 
 
 @pytest.mark.nightly
-def test_a_guess_fails_nothing(cluster, tmp_path):
-    checks, result = rehearse(cluster, tmp_path, "--faults", "none", "--", "annealing")
-    assert result["passed"] and list(list_others(checks)) == ["two ranks: schedules"]
-    assert "weight may be a schedule" in checks["two ranks: schedules"]["text"]
+@pytest.mark.parametrize("ranks", ["2", "1:8"])
+def test_what_only_skipped_steps_compute_is_not_counted(cluster, tmp_path, ranks):
+    checks, result = rehearse(cluster, tmp_path, "--ranks", ranks, "--faults", "none", "--", "unskippable")
+    assert not list_others(checks) and not result["warnings"]
 
 
 def test_a_stop_spares_the_workers_of_a_loader(cluster, tmp_path):
-    checks, result = rehearse(cluster, tmp_path, "--faults", "stop", "--", "workers")
+    checks, result = rehearse(cluster, tmp_path, "--faults", "stop", "--", "workers", "early-scheduler")
     assert not list_others(checks) and not any("newer than the rest" in warning for warning in result["warnings"])
 
 
@@ -109,7 +109,8 @@ def test_noise_is_no_failure(cluster, tmp_path):
     [
         ("apart", "none", "two ranks: job", "a model of its own", "two lines"),
         ("undivided", "none", "two ranks: batches", "both ranks train the same samples", "Give Nexus the loader"),
-        ("early-scheduler", "none", "two ranks: learning rate", "at step", "after the call of diloco"),
+        ("ddp early-scheduler", "none", "two ranks: learning rate", "at step", "after the loader is divided"),
+        ("short-scheduler", "none", "two ranks: learning rate", "at step", "the schedule of one machine"),
         ("forgets", "none", "two ranks: loss", "The baseline has", ""),
         ("queue", "none", "two ranks: buffers", "the buffer queue", 'buffers="local"'),
         ("early-save", "none", "two ranks: saved files", "model.pt, after", "after the loop"),

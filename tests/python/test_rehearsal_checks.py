@@ -13,7 +13,7 @@ import pytest
 from nexus._rehearsal import checks, records, safetensors
 from nexus._rehearsal.checks import course, evaluations, same_result, weights
 from nexus._rehearsal.checks.comparison import Comparison
-from nexus._rehearsal.records import Evaluation, Process, SavedFile, Step, TensorSample, Variable
+from nexus._rehearsal.records import Evaluation, Process, SavedFile, Step, TensorSample
 from nexus._rehearsal.trial import Trial
 
 SAMPLES, SIZE, EPOCHS = 256, 8, 4
@@ -150,6 +150,32 @@ def test_another_curve_is_found(elastic, curve):
     assert find_failed(BASELINE, train(shuffle(1), curve=curve, is_elastic=elastic)) == {"learning rate"}
 
 
+def with_clock(trial, stride=1):
+    """stride: so many steps of optimizers are one step of the script."""
+
+    def convert(one):
+        return replace(one, steps=[replace(step, script_step=int(step.time) // stride) for step in one.steps])
+
+    return replace(trial, processes=list(map(convert, trial.processes)))
+
+
+@both_kinds
+@pytest.mark.parametrize("stride", [1, 2])
+def test_with_one_clock_the_rate_is_that_of_the_scripts_step(elastic, stride):
+    def judge(curve):
+        steps = train(shuffle(1), 1, curve).steps
+        processes = [Process(0, steps=steps[:20] + steps[100:]), Process(1, steps=steps[20:100])]
+        job = with_clock(Trial("trial", is_elastic=elastic, processes=processes), stride)
+        return checks.rates.check_rates(Comparison(BASELINE, job, job))
+
+    assert judge(lambda done: 1 - done).result == "passed"
+    assert "schedule of one machine" in judge(lambda done: max(1 - 2 * done, 0)).advice
+
+
+def test_with_one_clock_twice_the_steps_are_too_many():
+    assert "steps" in find_failed(train(draw_batches(0), 1), with_clock(train(draw_batches(1, 256))))
+
+
 def test_a_warm_up_may_keep_its_steps():
     def make_curve(share):
         return lambda done: min(done / share, (1 - done) / (1 - share))
@@ -252,15 +278,6 @@ def with_process(trial, at=0, **fields):
     )
 
 
-@pytest.mark.parametrize(
-    "early, last, result", [([0, 1, 3], 64, "not judged"), ([0, 1, 3], 120, "passed"), ([0, 2, 5], 64, "passed")]
-)
-def test_a_schedule_of_own_steps_is_only_a_guess(early, last, result):
-    baseline = with_process(BASELINE, variables=[Variable("beta", [0, 1, 3, 7], 128)])
-    job = with_process(CALM, 1, variables=[Variable("beta", early, last)])
-    assert checks.schedules.check_schedules(Comparison(baseline, job, job)).result == result
-
-
 @pytest.mark.parametrize("name, result", [("", "failed"), ("next_x", "not judged")])
 def test_a_batch_that_is_drawn_ahead_is_named(name, result):
     calm = with_process(CALM, prefetched=name)
@@ -299,12 +316,17 @@ def test_the_final_weights_must_be_tested_ones(loaded, result):
     assert evaluations.check_final_weights(Comparison(BASELINE, calm, killed)).result == result
 
 
-@pytest.mark.parametrize("has_own_models", [False, True])
-def test_a_test_of_own_models_gets_advice(has_own_models):
-    job = with_tests(CALM, (10, 20), lambda rank, step: [step + rank * has_own_models])
-    for rank in (0, 1):
-        job = with_process(job, rank, variables=[Variable("best", [], 0.5 + rank, changes=[11, 21])])
-    assert ["run.merge()" in warning for warning in evaluations.warn_of_own_models(job)] == [True] * has_own_models
+@pytest.mark.parametrize("missing, failed", [(0, set()), (1, {"batches"})])
+def test_the_main_loader_may_give_the_second_backward_pass(missing, failed):
+    def with_memory(trial):
+        def convert(one):
+            olds = ([f"old {name}" for name in batch] for batch in shuffle(7 + one.rank))
+            steps = [replace(step, batches=[old, *step.batches]) for step, old in zip(one.steps, olds)]
+            return replace(one, steps=steps)
+
+        return replace(trial, processes=list(map(convert, trial.processes)))
+
+    assert find_failed(with_memory(BASELINE), with_memory(train(shuffle(1)[missing:]))) == failed
 
 
 def test_the_main_loader_may_give_the_second_input():

@@ -33,6 +33,7 @@ class Step:
     optimizer: int = 0  # counted in the order of their first steps
     before: list[float] = field(default_factory=list)  # the same sums before the step
     further: list[list[Batch]] = field(default_factory=list)  # for each batch, the further inputs of its module
+    script_step: int | None = None  # the script's steps before this one, also skipped ones. None: no clock counts them.
 
 
 @dataclass(frozen=True)
@@ -64,16 +65,6 @@ class SavedFile:
     digest: str
 
 
-@dataclass(frozen=True)
-class Variable:
-    """A float of the script."""
-
-    name: str
-    early: list[float]  # at the steps 1, 2, 4, 8 and so on
-    last: float
-    changes: list[int] = field(default_factory=list)  # the first steps at which it had a new value
-
-
 @dataclass
 class Process:
     """All that one process has reported."""
@@ -87,7 +78,6 @@ class Process:
     prefetched: str = ""  # a variable that has the batch of a step at the step before
     tensors: list[TensorSample] = field(default_factory=list)
     files: list[SavedFile] = field(default_factory=list)
-    variables: list[Variable] = field(default_factory=list)
     replaced_buffers: list[str] = field(default_factory=list)  # between two steps, again and again
     warnings: list[str] = field(default_factory=list)
     facts: set[str] = field(default_factory=set)  # "joined", "plateau", "ready" and "ended"
@@ -126,6 +116,7 @@ def _add_step(process: Process, value: Any) -> None:
                 int(value["optimizer"]),
                 _read_floats(value.get("before", ())),
                 [_read_batches(inputs) for inputs in value.get("further", ())],
+                None if value.get("script_step") is None else int(value["script_step"]),
             )
         )
 
@@ -144,11 +135,6 @@ def _add_file(process: Process, value: Any) -> None:
     process.files.append(SavedFile(str(value["path"]), float(value["time"]), str(value["digest"])))
 
 
-def _add_variable(process: Process, value: Any) -> None:
-    name, early = str(value["name"]), _read_floats(value["early"])
-    process.variables.append(Variable(name, early, float(value["last"]), list(map(int, value.get("changes", ())))))
-
-
 _READERS: dict[str, Callable[[Process, Any], None]] = {
     "number": lambda process, value: setattr(process, "number", int(value)),
     "step": _add_step,
@@ -157,7 +143,6 @@ _READERS: dict[str, Callable[[Process, Any], None]] = {
     "prefetched": lambda process, value: setattr(process, "prefetched", str(value)),
     "tensor": _add_tensor,
     "file": _add_file,
-    "variable": _add_variable,
     "buffer": lambda process, value: process.replaced_buffers.append(str(value)),
     "warning": lambda process, value: process.warnings.append(str(value)),
     "fact": lambda process, value: process.facts.add(str(value)),

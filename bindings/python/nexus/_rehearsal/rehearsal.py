@@ -130,7 +130,6 @@ class Rehearsal:
             self._skip([_NAMES[fault] for fault in faults], "the job fails without a fault")
             return
         self._runner.rank_steps = calm.rank_steps
-        self._report.add_warnings(calm, evaluations.warn_of_own_models(calm))
         self._compare(Comparison(baseline, calm, calm))
         for name, check in checks.ONLY_WHEN_CALM.items():
             self._add(calm, name, check(Comparison(baseline, calm, calm)))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from nexus._rehearsal.checks import batches, course, loss, rates, schedules, weights
+from nexus._rehearsal.checks import batches, course, loss, rates, weights
 from nexus._rehearsal.checks.comparison import Comparison
 from nexus._rehearsal.checks.finding import FAILED, Finding, not_judged
 
@@ -19,7 +19,6 @@ WITH_BASELINE: dict[str, Callable[[Comparison], Finding]] = {
 }
 #: A fault changes nothing of these.
 ONLY_WHEN_CALM: dict[str, Callable[[Comparison], Finding]] = {
-    "schedules": schedules.check_schedules,
     "buffers": weights.check_buffers,
 }
 #: These fail for a sound script if it has stopped at another place.

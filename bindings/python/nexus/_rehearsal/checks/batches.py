@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from statistics import median_low, mode
 
@@ -271,11 +271,11 @@ def _check_input(comparison: Comparison) -> Finding:
     return next(filter(None, (search(comparison) for search in searches)), otherwise)
 
 
-def _select_input(comparison: Comparison, index: int) -> Comparison:
-    """Returns the trials as if each batch were that one among its further inputs."""
+def _select(comparison: Comparison, choose: Callable[[Step], list[Batch]]) -> Comparison:
+    """Returns the trials as if each step had the chosen batches."""
 
     def select(step: Step) -> Step:
-        return replace(step, batches=[inputs[index] if index < len(inputs) else [] for inputs in step.further])
+        return replace(step, batches=choose(step))
 
     def convert(trial: Trial) -> Trial:
         return replace(trial, processes=[replace(one, steps=list(map(select, one.steps))) for one in trial.processes])
@@ -285,11 +285,38 @@ def _select_input(comparison: Comparison, index: int) -> Comparison:
     return Comparison(convert(comparison.baseline), calm, trial)
 
 
+def _select_input(comparison: Comparison, index: int) -> Comparison:
+    """Returns the trials as if each batch were that one among its further inputs."""
+    return _select(comparison, lambda step: [inputs[index] if index < len(inputs) else [] for inputs in step.further])
+
+
+def _select_pass(comparison: Comparison, index: int) -> Comparison:
+    """Returns the trials as if each step had only that one among its backward passes."""
+    return _select(comparison, lambda step: step.batches[index : index + 1])
+
+
+def _list_own_sources(comparison: Comparison) -> Iterator[tuple[int, Comparison]]:
+    """Yields the backward passes of a step that have data of their own, unlike those that accumulate one loader."""
+    counts = {len(step.batches) for step in comparison.baseline.steps}
+    if len(counts) > 1 or (count := counts.pop()) == 1:
+        return
+    total = _count_names(comparison.baseline.steps)
+    for index in range(count):
+        selected = _select_pass(comparison, index)
+        names = _count_names(selected.baseline.steps)
+        is_apart = all(total[name] == times for name, times in names.items())
+        if names and is_apart and _count_epochs(selected.baseline) > 1:
+            yield index + 1, selected
+
+
 def check_batches(comparison: Comparison) -> Finding:
-    """If the model gets several inputs for one backward pass, any of them may be from the loader that Nexus divides."""
+    """If a step has several inputs or backward passes, any of them may be from the loader that Nexus divides."""
     finding = _check_input(comparison)
     if finding.result != FAILED:
         return finding
+    for number, selected in _list_own_sources(comparison):
+        if (other := _check_input(selected)).result == PASSED:
+            return passed(f"{other.text}, in backward pass {number} of each step")
     count = min((len(inputs) for step in comparison.baseline.steps for inputs in step.further), default=0)
     further = [_check_input(_select_input(comparison, index)) for index in range(count)]
     for number, other in enumerate(further, 2):

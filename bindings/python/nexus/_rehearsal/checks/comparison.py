@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import cached_property
 
 from nexus._rehearsal.plan import RANKS
 from nexus._rehearsal.trial import Trial, count_samples
@@ -18,13 +19,21 @@ class Comparison:
     calm: Trial  # two ranks, without a fault
     trial: Trial
 
+    @cached_property
+    def has_one_clock(self) -> bool:
+        """Whether each rank makes all steps of the script, and skips those of the other one."""
+        first, *_, last = ({step.script_step for step in one.steps} for one in self.calm.leaders * 2)
+        return len(first & last) < min(len(first), len(last)) / 2  # an elastic job may repeat some
+
     @property
     def amount(self) -> float:
         """How many times the baseline's samples a job should train.
 
-        1 if epochs end the training. 2 if each rank counts its own steps. Less than 1 in an elastic job whose ranks
-        have several processes, because a trainer's ``max_steps`` then counts the batches of all processes.
+        1 with one clock, or if epochs end the training. 2 if each rank counts its own steps. Less than 1 in an elastic
+        job whose ranks have several processes, if a trainer's ``max_steps`` counts the batches of all processes.
         """
+        if self.has_one_clock:
+            return 1
         found = count_samples(self.calm.steps) / count_samples(self.baseline.steps)
         if not self.calm.is_elastic:
             return RANKS if found > 1.5 else 1

@@ -2,33 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from nexus._rehearsal.checks.comparison import Comparison
 from nexus._rehearsal.checks.finding import NAME_THE_STATE, Finding, failed, not_judged, passed
 from nexus._rehearsal.trial import Trial
 
 _KEEP_THE_BEST = f"Keep the best weights in a variable; or {NAME_THE_STATE}"
-
-
-def warn_of_own_models(calm: Trial) -> Iterator[str]:
-    """Yields a warning if the ranks of a fixed job test different models, and their variables differ for that."""
-    if calm.is_elastic or not calm.has_fact("joined"):
-        return
-    first, second, *_ = calm.leaders
-    others = {evaluation.step: evaluation for evaluation in second.evaluations}
-    tests = [one for one in first.evaluations if one.step in others and one.batch == others[one.step].batch]
-    of_own_models = {one.step for one in tests if one.weights != others[one.step].weights}
-    values = {variable.name: variable.last for variable in second.variables}
-    for variable in first.variables:
-        after_steps = {step - 1 for step in variable.changes}
-        follows_tests = after_steps <= {one.step for one in tests} and len(after_steps) < len(first.steps) / 2
-        if follows_tests and after_steps & of_own_models and values.get(variable.name, variable.last) != variable.last:
-            yield (
-                f"after step {min(of_own_models)} each rank tests its own model, and {variable.name} differs between "
-                "the ranks. If the script stops by that test, the job fails: call run.merge() before the test"
-            )
-            return
 
 
 def _find_tested_step(trial: Trial) -> int | None:

@@ -1,4 +1,7 @@
-"""Checks that the learning rate follows the baseline's curve, stretched to the length of the job."""
+"""Checks that the learning rate follows the baseline's curve.
+
+With one clock, a step has the rate of the script's same step. Otherwise the curve is stretched to the steps of a rank.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +21,7 @@ _ERROR_MAX = 0.04
 _FIXED_SLACK, _ELASTIC_SLACK = 0.03, 0.12
 #: A rank that joins an elastic job warms up for at most so many steps.
 _WARM_UP_STEPS_MAX = 30
+_FIT_TO_RANK = "Here a rank makes only its own steps. Make the schedule from len(loader) after the loader is divided"
 
 
 def list_rates(process: Process) -> list[float]:
@@ -30,6 +34,14 @@ class _Alignment:
 
     places: list[float]
     slack: float
+
+
+def _align_by_clock(comparison: Comparison, process: Process) -> Iterator[_Alignment]:
+    """The baseline may have several steps for one of the script, as in a GAN. Or it has stopped at another place."""
+    script_steps = 1 + max(step.script_step or 0 for step in comparison.calm.steps)
+    slack = _ELASTIC_SLACK if comparison.trial.is_elastic else 0  # a rank that is ahead gets the group's warm-up
+    for length in (len(comparison.baseline.leaders[0].steps), script_steps):
+        yield _Alignment([((step.script_step or 0) + 0.5) / length for step in process.steps], slack + 1 / length)
 
 
 def _align(comparison: Comparison, process: Process) -> Iterator[_Alignment]:
@@ -90,6 +102,8 @@ def _follows_steps(comparison: Comparison) -> bool:
 
 
 def _advise(comparison: Comparison, process: Process) -> str:
+    if comparison.has_one_clock and not process.attempt:
+        return "Each rank makes all steps of the script. Keep the schedule of one machine, without the number of ranks"
     if process.attempt:
         return (
             'A restarted rank must continue its schedule. Name the scheduler, as in diloco(..., state={"scheduler": '
@@ -98,8 +112,8 @@ def _advise(comparison: Comparison, process: Process) -> str:
     if comparison.trial.is_elastic:
         return "In an elastic job, compute the rate from run.progress, or use a scheduler for all batches"
     if _follows_steps(comparison):
-        return "The schedule is made for the steps of one machine. Make it after the call of diloco, from len(loader)"
-    return "Make the schedule after the call of diloco, from len(loader), and without the number of ranks"
+        return f"The schedule is made for the steps of one machine. {_FIT_TO_RANK}"
+    return f"{_FIT_TO_RANK}, and without the number of ranks"
 
 
 def check_rates(comparison: Comparison) -> Finding:
@@ -111,23 +125,25 @@ def check_rates(comparison: Comparison) -> Finding:
     if trial.has_fact("plateau"):
         return not_judged("ReduceLROnPlateau follows the loss, which differs on two ranks")
     steps = comparison.calm.rank_steps
-    if curve.index(peak) >= steps - 1 and _follows_steps(comparison):
+    has_one_clock = comparison.has_one_clock
+    if not has_one_clock and curve.index(peak) >= steps - 1 and _follows_steps(comparison):
         return not_judged(f"the {steps} steps of a rank end within the warm-up: shorten the warm-up for a rehearsal")
-    curves = [curve] if trial.is_elastic else [curve, _keep_warm_up(curve, steps)]
+    curves = [curve] if trial.is_elastic or has_one_clock else [curve, _keep_warm_up(curve, steps)]
     warm_ups = range(1, _WARM_UP_STEPS_MAX + 1 if trial.is_elastic else 2)
     for process in trial.leaders:
         rates = list_rates(process)
         fits = [
             (_measure(one, rates, alignment, warm_ups), one, alignment)
             for one in curves
-            for alignment in _align(comparison, process)
+            for alignment in (_align_by_clock if has_one_clock else _align)(comparison, process)
         ]
         errors, nearest, alignment = min(fits, key=lambda fit: sum(fit[0]))
         if fmean(errors) > _ERROR_MAX * peak:
             at = next(at for at, error in enumerate(errors) if error > _ERROR_MAX * peak)
             place = min(max(alignment.places[at], 0), 0.999)
+            number = (process.steps[at].script_step or 0) if has_one_clock else at
             return failed(
-                f"at step {at + 1} of rank {process.rank}{' after its restart' if process.attempt else ''}, the "
+                f"at step {number + 1} of rank {process.rank}{' after its restart' if process.attempt else ''}, the "
                 f"rate is {rates[at]:.3g}. After {place:.0%} of its steps, the baseline has "
                 f"{nearest[int(place * len(nearest))]:.3g}",
                 _advise(comparison, process),

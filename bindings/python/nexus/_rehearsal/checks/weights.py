@@ -104,7 +104,9 @@ def check_saved_files(comparison: Comparison) -> Finding:
     process = _find_last_process(trial)
     if "ended" not in process.facts:
         return not_judged("the process that trains has ended without running its exit handlers")
-    advice = "Save the model after the loop. A rank makes fewer steps than one machine, and may miss a step that saves"
+    advice = "Save the model after the loop"
+    if not comparison.has_one_clock:
+        advice += ". A rank makes fewer steps than one machine, and may miss a step that saves"
     began = trial.leaders[0].steps[0].time
     if not (files := [file for file in process.files if file.time > began]):
         return failed(

@@ -173,6 +173,11 @@ def _watch_runs(recorder: Recorder, plan: Plan, on_import: OnImport) -> None:
     def observe_diloco(init: _Function, run: Any, /, *arguments: Any, **options: Any) -> None:
         observe_run(init, run, *arguments, **choose_options(plan, options))
 
+    def observe_turn(begin_batch: _Function, clock: Any, turn: Any) -> None:
+        begin_batch(clock, turn)
+        recorder.note_turn(clock)
+
+    on_import("nexus.torch.auto.clock", lambda module: _wrap(module.Clock, "begin_batch", observe_turn))
     on_import("nexus.torch.explicit", lambda module: _wrap(module.DiLoCo, "__init__", observe_diloco))
     on_import("nexus.torch.ddp.module", lambda module: _wrap(module.DistributedDataParallel, "__init__", observe_run))
 

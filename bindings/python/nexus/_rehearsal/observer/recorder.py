@@ -2,6 +2,9 @@
 
 A *batch* is the input of the first module that runs with gradients before a backward pass. A *step* is a step of an
 optimizer that follows batches. In a program without an optimizer of PyTorch, each backward pass is a step.
+
+Only the steps that this rank trains are recorded. The skipper of the two lines stands between the script and the hooks,
+so they get only some calls of another rank's step: a forward or backward pass that it computes, but never the step.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from nexus._rehearsal import records
 from nexus._rehearsal.observer import samples, saved_files
 from nexus._rehearsal.observer.buffers import Buffers
 from nexus._rehearsal.observer.faults import Fault
-from nexus._rehearsal.observer.variables import Variables
+from nexus._rehearsal.observer.prefetch import Prefetch
 from nexus._rehearsal.observer.weights import Weights
 from nexus._rehearsal.plan import Plan
 
@@ -47,7 +50,10 @@ class Recorder:
         self._fault = Fault(plan)
         self._weights = Weights()
         self._buffers = Buffers()
-        self._variables = Variables()
+        self._prefetch = Prefetch()
+        # Reading ``run.steps`` would tell Nexus that the script counts the steps of its rank.
+        self._clock: Any = None
+        self._script_step: int | None = None  # to which the batches belong
         self._model: weakref.ref[torch.nn.Module] | None = None  # that has got the last batch
         self._batch: records.Batch | None = None  # since the last backward pass
         self._inputs: list[records.Batch] = []  # that the same module has got after that batch
@@ -69,22 +75,35 @@ class Recorder:
             for line in records.encode(os.getpid(), kind, value):
                 os.write(self._output, line)
 
+    def note_turn(self, clock: Any) -> None:
+        """The script begins a batch, which may be that of another rank."""
+        self._clock = clock
+        self._prefetch.note_step()
+        if clock.is_skipping and (model := self._model() if self._model else None) is not None:
+            self._buffers.note_forward(model)  # what the script writes into a buffer from now on is no exchange
+
+    def _is_skipping(self) -> bool:
+        return self._clock is not None and bool(self._clock.is_skipping)
+
+    def _follow_clock(self) -> None:
+        """Forgets the batches of a step that Nexus has left out after their backward pass."""
+        if self._clock is not None and self._clock.steps != self._script_step:
+            self._script_step = self._clock.steps
+            self._batch, self._batches, self._further, self._losses = None, [], [], []
+
     def note_call(self, module: torch.nn.Module, arguments: Any) -> None:
+        if self._is_skipping():
+            return
+        self._follow_clock()
         is_wanted = self._batch is None or (self._is_test_batch and module.training)
         if is_wanted and next(module.parameters(), None) is not None:
             self.note_batch(arguments)
-            self._note_prefetched(arguments)
+            self._prefetched = self._prefetch.find_holder(arguments)
             self._buffers.note_forward(module)
             self._model = weakref.ref(module)
             self._is_test_batch = not module.training
         elif self._model and self._model() is module and len(self._inputs) < _FURTHER_INPUTS_MAX:
             self._inputs += [samples.name_batch(arguments)] if samples.is_data(arguments) else []
-
-    def _note_prefetched(self, arguments: Any) -> None:
-        """Finds the variable that had this batch at the last step already, as in nanoGPT."""
-        positional, named = arguments
-        names = map(self._variables.find_at_last_step, (*positional, *named.values()))
-        self._prefetched = next(filter(None, names), "")
 
     def note_call_without_gradients(self, module: torch.nn.Module, arguments: Any) -> None:
         if not self._has_evaluated and next(module.parameters(), None) is not None:
@@ -96,6 +115,7 @@ class Recorder:
         self._loaded = self._weights.sum_all()
 
     def note_batch(self, arguments: Any) -> None:
+        self._follow_clock()
         self._batch = samples.name_batch(arguments) or None
         self._inputs = []
         self._is_test_batch = False
@@ -104,6 +124,7 @@ class Recorder:
         self._unscaled_loss = _read_number(loss)
 
     def note_backward(self, tensors: Any) -> None:
+        self._follow_clock()
         if self._is_void():  # a restarted loop that accumulates gradients may repeat batches within its first step
             self._batch = self._unscaled_loss = None
             return
@@ -127,11 +148,13 @@ class Recorder:
 
     def note_scaler_step(self, optimizer: Any) -> None:
         """A step counts even if a ``GradScaler`` has skipped it."""
+        self._follow_clock()
         if self._batches:
             self.note_before_step(optimizer)
             self.note_after_step(optimizer)
 
     def note_after_step(self, optimizer: Any) -> None:
+        self._follow_clock()
         if not self._batches and self._batch:  # the program has computed its gradients in another way
             self._batches, self._further, self._batch = [self._batch], [self._inputs], None
         if id(optimizer) not in self._optimizers:
@@ -140,15 +163,17 @@ class Recorder:
         self._end_step(_list_parameters(optimizer), rate, self._optimizers.index(id(optimizer)))
 
     def _is_void(self) -> bool:
-        """Whether Nexus undoes the present batch, as in an epoch that a restarted script runs through."""
+        """Whether the present batch does not train, as one of another rank, or one that a restarted script repeats."""
         return self.run is not None and bool(getattr(self.run, "is_void", False) or self.run.replaying)
 
     def _end_step(self, parameters: list[torch.Tensor], rate: float | None, optimizer: int) -> None:
         batches, self._batches = self._batches, []
         further, self._further = self._further, []
         losses, self._losses = self._losses, []
-        self._has_evaluated &= not self._is_void()  # the first job may have been stopped before its last test
-        if self._is_void() or all(parameter.grad is None for parameter in parameters):
+        # A rank may accumulate its gradients up to a step in the batch of another rank.
+        is_void = self._is_void() and not (batches and self._is_skipping())
+        self._has_evaluated &= not is_void  # the first job may have been stopped before its last test
+        if is_void or all(parameter.grad is None for parameter in parameters):
             return
         weights = self._weights.note_after_step(parameters)
         if not batches:  # a second optimizer for the same batch
@@ -157,12 +182,14 @@ class Recorder:
             self._pid = os.getpid()
             self.write("number", int(os.environ.get("LOCAL_RANK") or 0))
         loss = sum(losses) if losses else None
-        step = records.Step(time.time(), batches, rate, loss, weights, optimizer, self._weights_before, further)
+        step = records.Step(
+            time.time(), batches, rate, loss, weights, optimizer, self._weights_before, further, self._script_step
+        )
         self.write("step", step)
         self._steps += 1
         self._has_evaluated = False
         self._loaded = []
-        self._variables.note_step(self._steps)
+        self._prefetch.note_step()
         self._fault.note_step(self._steps, lambda: self.write("fact", "ready"))
 
     def note_log(self, record: logging.LogRecord) -> bool:
@@ -178,8 +205,6 @@ class Recorder:
         self.write("prefetched", self._prefetched)
         for tensor in self._weights.describe():
             self.write("tensor", tensor)
-        for variable in self._variables.describe():
-            self.write("variable", variable)
         for name in self._buffers.list_replaced():
             self.write("buffer", name)
         for file in saved_files.find_saved():
