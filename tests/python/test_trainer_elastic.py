@@ -85,6 +85,8 @@ def hugging_face(folder, how):
     story = Story(folder, how)
 
     class Model(torch.nn.Module):
+        main_input_name = "x"
+
         def __init__(self):
             super().__init__()
             self.net = make()[0]
@@ -97,6 +99,10 @@ def hugging_face(folder, how):
         def on_optimizer_step(self, args, state, control, model, optimizer, **_):
             story.step(state.global_step, next(model.parameters()).grad is not None, optimizer.param_groups[0]["lr"])
 
+        def on_step_end(self, args, state, control, **_):
+            seen.append(state.global_step)
+
+    seen = []
     samples = [{"x": x, "labels": y, "numbers": number} for x, y, number in NUMBERED]
     batch_size, accumulation = choose_batches(how)
     arguments = transformers.TrainingArguments(
@@ -107,6 +113,7 @@ def hugging_face(folder, how):
         num_train_epochs=EPOCHS,
         max_steps=choose_max_steps(how),
         logging_steps=5,
+        include_num_input_tokens_seen="all",
         save_steps=20,
         eval_strategy="steps" if how == "steps" else "epoch",
         eval_steps=16,
@@ -123,6 +130,10 @@ def hugging_face(folder, how):
     story.begin()
     nexus.torch.diloco(trainer, every=4)
     trainer.train()
+    seen = [step for step in seen if step]  # a rank that catches up is at step 0
+    assert set(seen) == set(range(seen[0], trainer.state.global_step + 1)), seen
+    tokens_per_step = INPUTS.shape[1] * batch_size * accumulation
+    assert trainer.state.num_input_tokens_seen == pytest.approx(trainer.state.global_step * tokens_per_step, rel=0.05)
     history = trainer.state.log_history
     assert all(0 < one["loss"] < 3 for one in history if "loss" in one), history
     story.end(

@@ -19,7 +19,7 @@ EXAMPLE = Path(__file__).parents[2] / "docs/examples/trainer"
 
 def test_the_model_comes_back(cluster, tmp_path):
     spec = yaml.safe_load((EXAMPLE / "job.yaml").read_text())
-    spec["command"] += ["--steps", "240"]
+    spec["command"] += ["--steps", "960"]
     spec["env"] = {"PATH": f"{Path(sys.executable).parent}:{os.defpath}", "PYTHONDONTWRITEBYTECODE": "1"}
     (tmp_path / "train.py").write_bytes((EXAMPLE / "train.py").read_bytes())
     (tmp_path / "job.yaml").write_text(json.dumps(spec))
@@ -45,7 +45,7 @@ def test_the_model_comes_back(cluster, tmp_path):
     first = tasks()[0]["runs"]
     assert first[0]["worker_name"] != first[-1]["worker_name"] and "rank 0 continues at step" in cluster.logs(job, 0)
 
-    until(lambda: losses()[-1]["step"] == 240)
+    until(lambda: losses()[-1]["step"] == 240)  # the job counts the steps that a rank computes
     assert losses()[-1]["value"] < losses()[0]["value"]
     cluster.nexus("job", "fetch", job, str(tmp_path / "result"))
     model = transformers.AutoModelForCausalLM.from_pretrained(tmp_path / "result/rank-0/model")

@@ -348,9 +348,7 @@ def test_a_tool_trains_one_model(cluster, project, judge, tmp_path, request, com
     assert {place[:3] for place in counts} == {
         f"{rank} {process}" for rank in (0, 1) for process in range(1 + bool(more))
     }
-    steps = STEPS * (2 if command == AXOLOTL else 1)  # axolotl turns its epochs into max_steps
-    assert ("so 2 ranks train 8 epochs. For 4 epochs, set max_steps to 64" in log) == (command == AXOLOTL)
-    assert steps <= sum(counts.values()) < steps * (1.5 if dies or ":" in ranks else 1.01)
+    assert STEPS <= sum(counts.values()) < STEPS * (1.5 if dies or ":" in ranks else 1.01)
     assert not dies or ":" in ranks or dies[:-1] + "1" in counts
     assert not dies or counts[dies] == 10
     assert not more or diaries["1 0 0"] == diaries["1 1 0"]

@@ -3,7 +3,9 @@
 import importlib.util
 import json
 import os
+import re
 import time
+from pathlib import Path
 
 import pytest
 import torch
@@ -75,19 +77,18 @@ def hugging_face(how, stream=False, moment=19):
 
     class Fault(transformers.TrainerCallback):
         def on_step_end(self, args, state, control, **_):
-            fail(how, state.global_step == moment)
+            fail(how, state.global_step / 2 == moment)
 
     samples = [{"x": x, "labels": y} for x, y in DATA]
     arguments = transformers.TrainingArguments(
         "trainer",
         per_device_train_batch_size=4,
         gradient_accumulation_steps=3,
-        num_train_epochs=3,
-        max_steps=33 if stream else -1,
+        max_steps=65,
         learning_rate=0.02,
         eval_strategy="steps",
-        eval_steps=9,
-        save_steps=18,
+        eval_steps=17,
+        save_steps=35,
         disable_tqdm=True,
         use_cpu=True,
     )
@@ -101,17 +102,15 @@ def hugging_face(how, stream=False, moment=19):
     connect(trainer, 4)
     trainer.train()
     fail(how, moment is None)
-    assert os.path.isdir("trainer/checkpoint-18") == (RANK == 0)
-    show(
-        trainer.model,
-        trainer.state.global_step,
-        [one["step"] for one in trainer.state.log_history if "eval_loss" in one],
-    )
+    assert os.path.isdir("trainer/checkpoint-35") == (RANK == 0)
+    tested = [one["step"] for one in trainer.state.log_history if "eval_loss" in one]
+    assert trainer.state.global_step == trainer.lr_scheduler.last_epoch == 65 and tested == [17, 34, 51, 65], tested
+    show(trainer.model)
 
 
 @needs("transformers")
 def test_hugging_face(cluster):
-    job = check(cluster, hugging_face, 33)  # 32 batches in a pass, so 11 steps
+    job = check(cluster, hugging_face, 33)  # each of the two ranks computes half of max_steps
     until(lambda: "eval_loss" in newest_values(cluster, job))
 
 
@@ -125,7 +124,7 @@ def own_loader(how):
             self.net = make()[0]
 
         def forward(self, x, labels):
-            fail(how, trainer.state.global_step == 27)
+            fail(how, trainer.state.global_step == 54)
             return {"loss": loss(self.net, x, labels)}
 
     class BatchSamplerShard:
@@ -206,7 +205,7 @@ def lightning(how, stream=False, moment=22):
             self.net = make()[0]
 
         def training_step(self, batch, number):
-            fail(how, self.global_step == moment)
+            fail(how, self.global_step / (1 if stream else 2) == moment)
             return loss(self.net, *batch)
 
         def validation_step(self, batch, number):
@@ -231,6 +230,7 @@ def lightning(how, stream=False, moment=22):
     trainer.fit(module, loader, DataLoader(DATA, 128))
     fail(how, moment is None)
     assert os.path.exists(best.best_model_path) and ("epoch=0" in best.best_model_path or how == "move")
+    assert trainer.global_step == (48 if stream else 96)  # a script that divides its data counts by its rank
     show(module, trainer.global_step, trainer.optimizers[0].param_groups[0]["lr"])
 
 
@@ -259,6 +259,134 @@ def test_streams(cluster, function, steps):
 def test_a_rank_returns_at_any_moment(cluster, function, steps, how, moment):
     printed, _ = run(cluster, function, how, False, moment)
     assert len(finals(printed)) == 1 and f"{steps} steps and" in printed[0], printed
+
+
+def write_diary(folder, *entry):
+    with Path(folder, f"diary {RANK}").open("a") as diary:
+        print(json.dumps(entry), file=diary)
+
+
+def counting_hugging_face(folder, stream):
+    """It ends by its tokens, of which each batch has another number."""
+    import transformers
+
+    class Model(torch.nn.Module):
+        main_input_name = "x"
+
+        def __init__(self):
+            super().__init__()
+            self.net = make()[0]
+
+        def forward(self, x, labels, attention_mask):
+            write_diary(folder, "samples", trainer.state.global_step, x[:, 0].tolist())
+            return {"loss": loss(self.net, x, labels)}
+
+    class Budget(transformers.TrainerCallback):
+        def on_step_end(self, args, state, control, lr_scheduler, **_):
+            fail("NEXUS_RANK" in os.environ, state.global_step == 32)
+            counts = state.num_input_tokens_seen, round(state.epoch, 0 if stream else 6), lr_scheduler.get_last_lr()
+            write_diary(folder, "step", state.global_step, *counts)
+            control.should_training_stop |= state.num_input_tokens_seen >= 2600
+
+        def on_log(self, args, state, control, logs, **_):
+            if "loss" in logs:
+                write_diary(folder, "log", state.global_step, logs["learning_rate"], 0 < logs["loss"] < 5)
+
+    class Rows(IterableDataset):
+        def __iter__(self):
+            return iter(samples)
+
+    samples = [{"x": x, "labels": y, "attention_mask": torch.arange(9) < 1 + (x > 0).sum()} for x, y in DATA]
+    arguments = transformers.TrainingArguments(
+        f"{folder}/trainer",
+        per_device_train_batch_size=4,
+        gradient_accumulation_steps=3,
+        max_steps=70,
+        warmup_steps=10,
+        logging_steps=5,
+        train_sampling_strategy="sequential",
+        include_num_input_tokens_seen="non_padding",
+        save_strategy="no",
+        disable_tqdm=True,
+        use_cpu=True,
+    )
+    trainer = transformers.Trainer(
+        Model(), arguments, train_dataset=Rows() if stream else samples, callbacks=[Budget()]
+    )
+    nexus.torch.diloco(trainer, every=2)
+    trainer.train()
+
+
+def counting_lightning(folder, stream):
+    import lightning
+
+    class Module(lightning.LightningModule):
+        def __init__(self):
+            super().__init__()
+            self.net = make()[0]
+
+        def training_step(self, batch):
+            write_diary(folder, "samples", self.global_step, batch[0][:, 0].tolist())
+            return loss(self.net, batch.pop(0), batch.pop(0))
+
+        def on_train_batch_end(self, outputs, batch, index):
+            fail("NEXUS_RANK" in os.environ, self.global_step == 32)
+            write_diary(folder, "step", self.global_step, self.current_epoch, index, self.lr_schedulers().get_last_lr())
+
+        def validation_step(self, batch):
+            write_diary(folder, "test", self.global_step)
+
+        def configure_optimizers(self):
+            optimizer = torch.optim.AdamW(self.parameters())
+            scheduler = torch.optim.lr_scheduler.OneCycleLR(optimizer, 0.02, self.trainer.estimated_stepping_batches)
+            return [optimizer], [{"scheduler": scheduler, "interval": "step"}]
+
+    class Rows(IterableDataset):
+        def __iter__(self):
+            return (DATA[index % len(DATA)] for index in range(9999))
+
+    trainer = lightning.Trainer(
+        max_steps=50,
+        accumulate_grad_batches=3,
+        val_check_interval=21,
+        num_sanity_val_steps=0,
+        accelerator="cpu",
+        logger=False,
+        enable_checkpointing=False,
+        enable_progress_bar=False,
+    )
+    nexus.torch.diloco(trainer, every=2)
+    trainer.fit(Module(), DataLoader(Rows() if stream else DATA, 4), DataLoader(DATA, 256))
+
+
+def read_diary(path):
+    """Returns the samples that were computed, and the other entries. A restarted rank has written some twice."""
+    entries = [json.loads(line) for line in dict.fromkeys(path.read_text().splitlines())]
+    samples = [sample for kind, *values in entries if kind == "samples" for sample in values[1]]
+    return samples, [entry for entry in entries if entry[0] != "samples"]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("stream", [False, True])
+@pytest.mark.parametrize(
+    "function",
+    [
+        pytest.param(counting_hugging_face, marks=needs("transformers")),
+        pytest.param(counting_lightning, marks=needs("lightning")),
+    ],
+)
+def test_callbacks_see_the_counts_of_one_machine(cluster, tmp_path, function, stream):
+    (alone := tmp_path / "alone").mkdir()
+    function(str(alone), stream)
+    job = cluster.submit(function, str(tmp_path), stream, restart=RESTART, gang={"min": 3})
+    assert cluster.wait(job, 300) == "succeeded", cluster.nexus("job", "logs", job)
+    assert re.search("rank 1 continues at step [1-9]", cluster.logs(job, 1))
+    expected_samples, expected = read_diary(alone / "diary 0")
+    diaries = [read_diary(tmp_path / f"diary {rank}") for rank in range(3)]
+    assert [entries for _, entries in diaries] == [expected] * 3
+    samples = [sample for own, _ in diaries for sample in own]
+    padding = 3 * 2 * 12  # two steps in the last round of each epoch
+    assert set(samples) == set(expected_samples) and 0 <= len(samples) - len(expected_samples) <= padding
 
 
 def slow_lightning():

@@ -13,7 +13,7 @@ CONTEXT = 64  # bytes
 
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("--text", type=Path, help="a text file; default: the language reference that comes with Python")
-parser.add_argument("--steps", type=int, default=600, help="of each rank")
+parser.add_argument("--steps", type=int, default=2400, help="of all ranks together")
 options = parser.parse_args()
 
 text = options.text.read_text(encoding="utf-8-sig") if options.text else "".join(dict.fromkeys(topics.values()))
@@ -43,11 +43,11 @@ arguments = TrainingArguments(
     per_device_train_batch_size=16,
     per_device_eval_batch_size=64,
     learning_rate=3e-3,
-    warmup_steps=20,
-    logging_steps=20,
+    warmup_steps=80,
+    logging_steps=80,
     eval_strategy="steps",
-    eval_steps=100,
-    save_steps=200,
+    eval_steps=400,
+    save_steps=800,
     save_total_limit=2,
     disable_tqdm=True,
     dataloader_pin_memory=False,

@@ -6,11 +6,11 @@ import functools
 import math
 import time
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
-from nexus.torch.explicit import DiLoCo, Refusal, Run
+from nexus.torch.explicit import DiLoCo, Refusal, Run, Share, Stream
 
 #: The keys of ``run.state`` under which the callbacks register a trainer's schedulers and its gradient scaler.
 SCHEDULERS_KEY = "trainer.schedulers"
@@ -34,6 +34,49 @@ def wrap_method(owner: Any, name: str, hook: Any) -> None:
 
 def divide_rounding_up(dividend: int, divisor: int) -> int:
     return -(-dividend // divisor)
+
+
+class Rounds(NamedTuple):
+    """How the ranks of a fixed job share the steps that a trainer makes in an epoch on one machine.
+
+    In a *round*, each rank computes one step, and its trainer counts the steps of the other ranks too.
+
+    Attributes:
+        turns: The steps in a round. It is 1 if the trainer counts only the steps of its rank.
+        steps, rounds: Those of an epoch, or 0 if the data has no length.
+    """
+
+    turns: int = 1
+    steps: int = 0
+    rounds: int = 0
+
+    def count_steps(self, rounds: int) -> int:
+        """Returns the steps in the first rounds of an epoch. Its last rounds may be padded, and then have fewer."""
+        return min(rounds * self.turns, self.steps - self.rounds + rounds) if self.steps else rounds * self.turns
+
+    def count_rounds(self, steps: int) -> int:
+        """Returns the complete rounds in the first steps of an epoch."""
+        return max(steps // self.turns, steps - self.steps + self.rounds) if self.steps else steps // self.turns
+
+    def count_all_rounds(self, steps: int) -> int:
+        """Returns the rounds in which a training makes so many steps."""
+        epochs, rest = divmod(steps, self.steps) if self.steps else (0, steps)
+        return epochs * self.rounds + (self.count_rounds(rest - 1) + 1 if rest else 0)
+
+
+def is_shared(divider: Share | Stream | None) -> bool:
+    """Returns whether Nexus has divided the data. A script that divides its data itself also counts by its rank."""
+    if isinstance(divider, Share):
+        return not divider.is_divided_by_script
+    return divider is not None and divider.decide_dealing()
+
+
+def count_shared_batches(undivided: int, own: int, turns: int, together: int = 1) -> int:
+    """Returns the batches of an epoch on one machine, from a loader's length before and after its division.
+
+    The former does not count if the division has also divided the batches among the processes of a rank.
+    """
+    return undivided if divide_rounding_up(undivided, turns * together) * together == own else own * turns
 
 
 def find_next_step(current: int, reached: int, intervals: Iterable[float]) -> int:

@@ -1,4 +1,8 @@
-"""The callbacks for the ``Trainer`` of Hugging Face Transformers."""
+"""The callbacks for the ``Trainer`` of Hugging Face Transformers.
+
+The trainer of each rank counts the steps of one machine. After a step that it has computed, it *passes* the steps of
+the other ranks: it calls its callbacks, logs, evaluates and saves for each of them, but loads and computes nothing.
+"""
 
 from __future__ import annotations
 
@@ -9,8 +13,11 @@ import math
 import os
 import sys
 import tempfile
+from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from itertools import cycle, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 from weakref import WeakValueDictionary
@@ -23,17 +30,42 @@ from nexus.torch.trainers.common import (
     SCALER_KEY,
     SCHEDULERS_KEY,
     MetricReporter,
+    Rounds,
+    count_shared_batches,
     divide_rounding_up,
-    find_next_step,
+    is_shared,
     refuse_resuming,
     wrap_method,
 )
 
 #: The fields of a ``TrainerState`` by which the trainer knows its best checkpoint.
 _BEST_CHECKPOINT_FIELDS = ("best_metric", "best_model_checkpoint", "best_global_step", "log_history")
-#: The trainer's method that computes the length of the training. Its first result is the number of epochs.
+#: The trainer's method that computes the length of the training. Its results begin with epochs, and end with steps.
 _TRAINING_LENGTH_METHOD = "set_initial_training_values"
+#: The trainer's method that adds the tokens of a batch to ``num_input_tokens_seen``. Older versions lack it.
+_COUNT_TOKENS_METHOD = "_track_num_input_tokens"
 log = logging.getLogger("nexus")
+
+
+@dataclasses.dataclass
+class _TokenEstimate:
+    """The tokens of all ranks, if each step has as many as the mean step of this rank. For one rank, that is exact."""
+
+    first_step: int = 0
+    first_tokens: int = 0
+    own_steps: int = 0
+    own_tokens: int = 0
+    total: int = 0
+
+    def update(self, state: Any, is_own: bool) -> None:
+        """Corrects ``num_input_tokens_seen`` after a step. With ``is_own``, the trainer has added its tokens."""
+        if is_own:
+            self.own_steps += 1
+            self.own_tokens += state.num_input_tokens_seen - self.total
+        if self.own_steps:
+            since_first = self.own_tokens * (state.global_step - self.first_step) // self.own_steps
+            self.total = max(self.total, self.first_tokens + since_first)
+        state.num_input_tokens_seen = self.total
 
 
 class _HuggingFaceCallback:
@@ -43,7 +75,13 @@ class _HuggingFaceCallback:
     same name. Each of these gets the trainer's original method as its first argument.
     """
 
-    WRAPPED: tuple[str, ...] = ("train", "training_step", "get_train_dataloader")
+    WRAPPED: tuple[str, ...] = (
+        "train",
+        "training_step",
+        "get_train_dataloader",
+        "get_batch_samples",
+        "_maybe_log_save_evaluate",
+    )
 
     def __init__(self, run: DiLoCo, trainer: Any):
         self._run = run
@@ -52,6 +90,12 @@ class _HuggingFaceCallback:
         self._train_was_called = False
         self._is_step_counted = False  # The run has been told of the current step.
         self._next_epoch = 0
+        self._tokens = _TokenEstimate()
+        self._step_loss: Any = 0.0  # Of the last computed step.
+        self._is_computing = False  # From the beginning of a computed step until the trainer has logged for it.
+        # The trainer's last call of ``_maybe_log_save_evaluate`` after a computed step.
+        self._log_call: partial[Any] | None = None
+        self._last_passed_step = 0  # Where the steps end that the trainer is passing.
 
     def train(self, original: Any, /, resume_from_checkpoint: Any = None, *arguments: Any, **options: Any) -> Any:
         """Replaces ``Trainer.train``: puts the callback in place, and then trains. Refuses a second call."""
@@ -61,13 +105,17 @@ class _HuggingFaceCallback:
         # As the last callback, this one sees what the other callbacks decide.
         self._trainer.remove_callback(self)
         self._trainer.add_callback(self)
-        if self._reference_sync_steps:
-            wrap_method(self._trainer.callback_handler, "on_step_end", self._merge_before_reference_sync)
+        for event, hook in self._list_event_hooks().items():
+            wrap_method(self._trainer.callback_handler, event, hook)
 
         def train_from(checkpoint: Any) -> Any:
             return original(checkpoint, *arguments, **options)
 
         return self._train(train_from, resume_from_checkpoint)
+
+    def _list_event_hooks(self) -> dict[str, Callable[..., Any]]:
+        """Returns what replaces methods of the ``CallbackHandler``, to act before all callbacks get an event."""
+        return {"on_step_end": self._announce_step_end}
 
     def _train(self, train_from: Any, checkpoint: Any) -> Any:
         """Calls ``train_from`` with the right ``resume_from_checkpoint``. The script has passed ``checkpoint``."""
@@ -77,7 +125,47 @@ class _HuggingFaceCallback:
         """Replaces ``Trainer.training_step``: also adds the loss of this micro-batch to the job's loss metric."""
         loss = original(*arguments, **options)
         self._meter.add_loss(loss, weight=0)
+        self._step_loss = self._step_loss + loss.detach()
         return loss
+
+    def _maybe_log_save_evaluate(self, original: Any, /, *arguments: Any, **options: Any) -> None:
+        """Replaces the trainer's last call in a step or an epoch: after a step, passes those of the other ranks."""
+        original(*arguments, **options)
+        if self._is_computing:
+            self._is_computing = False
+            self._log_call = partial(original, *arguments, **options)
+            if not self._trainer.control.should_epoch_stop:
+                self._pass_steps(self._find_reached_step())
+
+    def _find_reached_step(self) -> int:
+        """Returns the steps that all ranks together have made, after this rank has computed a step."""
+        raise NotImplementedError
+
+    def _pass_steps(self, last_step: int) -> None:
+        """Makes the steps of other ranks up to ``last_step``, or until a callback stops. They have the last loss."""
+        trainer = self._trainer
+        args, state, handler = trainer.args, trainer.state, trainer.callback_handler
+        self._last_passed_step = last_step
+        was_epoch_over = trainer.control.should_epoch_stop
+        while self._log_call and state.global_step < last_step and not trainer.control.should_training_stop:
+            trainer.control = handler.on_step_begin(args, state, trainer.control)
+            loss_sum = self._log_call.args[0]
+            loss_sum += self._step_loss.nan_to_num(0, 0, 0) if args.logging_nan_inf_filter else self._step_loss
+            if "learning_rate" in self._log_call.keywords:
+                self._log_call.keywords["learning_rate"] = trainer._get_learning_rate()
+            self._pass_scheduler_step()
+            state.global_step += 1
+            trainer.control = handler.on_step_end(args, state, trainer.control)
+            self._log_call()
+            if trainer.control.should_epoch_stop and not was_epoch_over:
+                break
+
+    def _pass_scheduler_step(self) -> None:
+        """Moves the learning rate on for a step of another rank, unless the run does that."""
+
+    def _update_counts(self, state: Any) -> None:
+        """Lets the trainer's state count the tokens and the epochs of all ranks, after a step."""
+        raise NotImplementedError
 
     @property
     def _batch_repeats(self) -> int:
@@ -101,14 +189,13 @@ class _HuggingFaceCallback:
         args = self._trainer.args
         return int(args.ref_model_sync_steps) if getattr(args, "sync_ref_model", False) else 0
 
-    def _merge_before_reference_sync(
-        self, original: Any, /, args: Any, state: Any, *others: Any, **options: Any
-    ) -> Any:
-        """Replaces ``CallbackHandler.on_step_end``: merges the ranks' models before TRL updates its reference model.
+    def _announce_step_end(self, original: Any, /, args: Any, state: Any, *others: Any, **options: Any) -> Any:
+        """Replaces ``CallbackHandler.on_step_end``: gives the callbacks the counts of all ranks.
 
-        The reference model then follows the common model, so it is the same on all ranks.
+        It also merges the ranks' models before TRL updates its reference model, so that is the same on all ranks.
         """
-        if state.global_step % self._reference_sync_steps == 0:
+        self._update_counts(state)
+        if self._reference_sync_steps and state.global_step % self._reference_sync_steps == 0:
             self._count_step()
             self._run.merge()
         return original(args, state, *others, **options)
@@ -121,7 +208,7 @@ class _HuggingFaceCallback:
             if isinstance(value, torch.nn.Module) and name not in ("model", "model_wrapped")
         }
 
-    def _start_run(self, state: Any, trainer_objects: dict[str, Any]) -> None:
+    def _start_run(self, state: Any, trainer_objects: dict[str, Any], own_total: int = 0) -> None:
         """Starts the run with the model, optimizer and scheduler that ``on_train_begin`` has got, and the scaler."""
         scheduler = trainer_objects["lr_scheduler"]
         self._run.attach(
@@ -130,7 +217,10 @@ class _HuggingFaceCallback:
             total=state.max_steps,
             others=self._find_other_modules(),
             epochs=self._total_epochs,
+            own_total=own_total,
         )
+        tokens = state.num_input_tokens_seen
+        self._tokens = _TokenEstimate(state.global_step, tokens, total=tokens)
         schedulers = [scheduler] if scheduler else []
         self._run.state.update({SCHEDULERS_KEY: schedulers, SCALER_KEY: self._trainer.accelerator.scaler})
         self._run.start()
@@ -144,8 +234,22 @@ class _HuggingFaceCallback:
         self._meter.count_step()
         self._meter.report_loss()
 
+    def get_batch_samples(self, original: Any, /, epoch_iterator: Any, *arguments: Any, **options: Any) -> Any:
+        """Replaces ``Trainer.get_batch_samples``: takes the batches of the next step that this rank computes."""
+        own_batches = self._take_batches(epoch_iterator)
+        if own_batches == []:
+            self._trainer.control.should_epoch_stop = True
+        result = original(epoch_iterator if own_batches is None else iter(own_batches), *arguments, **options)
+        self._is_computing = bool(result[0])
+        return result
+
+    def _take_batches(self, epoch_iterator: Any) -> list[Any] | None:
+        """Returns the batches of this rank's next step, or None if they are the next ones of the trainer's iterator."""
+        raise NotImplementedError
+
     def _begin_step(self) -> None:
         """Tells the run that a new step begins, which ``_count_step`` has yet to count."""
+        self._step_loss = 0.0
         self._is_step_counted = False
         self._run.begin_step()
 
@@ -202,6 +306,20 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
         # What ``_read_position`` has returned before a restart. It is empty from the next step on.
         self._saved_position: dict[str, Any] = {}
         self._epoch_start_step = 0
+        # False if the script divides its data itself, or if the training has begun with release 0.6.0 or earlier.
+        self._counts_all_ranks = hasattr(trainer, _TRAINING_LENGTH_METHOD)
+        self._rounds = Rounds()
+        self._epoch_batches = 0  # On one machine, or 0 if the data has no length.
+        self._round = 0  # The rounds that have begun in this epoch.
+        self._first_step = 0  # The ``global_step`` of the checkpoint from which the trainer resumes.
+        self._has_checkpoint = False
+        # If the trainer counts tokens, each rank loads all batches, so that all stop at the same count.
+        self._loads_all_batches = False
+        self._uncounted_batches: deque[Any] = deque()  # Those of the present round.
+        self._count_tokens = getattr(trainer, _COUNT_TOKENS_METHOD, None)
+
+    def _list_event_hooks(self) -> dict[str, Callable[..., Any]]:
+        return {**super()._list_event_hooks(), "on_train_begin": self._announce_train_begin}
 
     def _train(self, train_from: Any, checkpoint: Any) -> Any:
         """Joins the other ranks and trains: from the script's checkpoint, or after a restart from the saved step."""
@@ -210,6 +328,11 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
             # The optimizer may train more than the model, such as the weights of a loss.
             trainer.create_optimizer()
         self._saved_position = self._run.attach(trainer.model, trainer.optimizer, read_loop=self._read_position)
+        if self._saved_position and "global_step" not in self._saved_position:
+            self._counts_all_ranks = False
+        if self._counts_all_ranks:
+            wrap_method(trainer, _TRAINING_LENGTH_METHOD, self._plan_training)
+        wrap_method(trainer, "_load_callback_state", self._locate_checkpoint)
         if not self._saved_position:
             return train_from(checkpoint)
 
@@ -234,14 +357,52 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
         best_checkpoint = trainer_state.get("best_model_checkpoint")
         if best_checkpoint and not Path(best_checkpoint).is_dir():
             self._warn_of_lost_best_checkpoint(self._trainer.args)
-        if saved.get("stream"):
-            # The trainer assumes that each epoch of a stream without a length has max_steps steps.
-            self._next_epoch, self._epoch_start_step = saved["stream"]
-            trainer_state["global_step"] += self._next_epoch * self._trainer.args.max_steps - self._epoch_start_step
-        if saved["ended"]:
-            # The trainer makes a step even if it resumes at its last step, so it resumes far beyond its last epoch.
-            trainer_state["global_step"] = sys.maxsize * (trainer_state["max_steps"] + 1)
         return trainer_state
+
+    def _count_total_steps(self) -> int:
+        """Returns the steps of the whole training. The trainer must have made its loader."""
+        args = self._trainer.args
+        return int(args.max_steps if args.max_steps > 0 else math.ceil(args.num_train_epochs * self._rounds.steps))
+
+    def _plan_training(self, original: Any, /, *arguments: Any, **options: Any) -> Any:
+        """Replaces ``Trainer.set_initial_training_values``: the epochs and the steps are those of one machine."""
+        values = original(*arguments, **options)
+        if self._rounds.turns == 1 or not self._rounds.steps:
+            return values
+        total_steps = self._count_total_steps()
+        return divide_rounding_up(total_steps, self._rounds.steps), *values[1:-1], total_steps
+
+    def _locate_checkpoint(self, original: Any, /, *arguments: Any, **options: Any) -> None:
+        """Replaces the call after which a resuming trainer finds its place in its loader by ``global_step``.
+
+        Until the training begins, that number counts only the steps in the loader of this rank.
+        """
+        original(*arguments, **options)
+        state, rounds = self._trainer.state, self._rounds
+        self._has_checkpoint, self._first_step = True, state.global_step
+        # The trainer assumes that each epoch of a stream without a length has max_steps steps.
+        steps_per_epoch = rounds.steps or self._trainer.args.max_steps
+        self._next_epoch = state.global_step // steps_per_epoch
+        self._epoch_start_step = self._next_epoch * steps_per_epoch
+        if stream_position := self._saved_position.get("stream"):
+            self._next_epoch, self._epoch_start_step = stream_position
+        steps_in_epoch = state.global_step - self._epoch_start_step
+        self._round = rounds.count_rounds(steps_in_epoch)
+        if self._saved_position.get("ended"):
+            # The trainer makes a step even if it resumes at its last step, so it resumes far beyond its last epoch.
+            state.global_step = sys.maxsize * (self._count_total_steps() + steps_per_epoch)
+        elif self._loads_all_batches:
+            state.global_step = self._next_epoch * steps_per_epoch + steps_in_epoch
+        else:
+            state.global_step = self._next_epoch * (rounds.rounds or steps_per_epoch) + self._round
+
+    def _announce_train_begin(self, original: Any, /, args: Any, state: Any, *others: Any, **options: Any) -> Any:
+        """Replaces ``CallbackHandler.on_train_begin``: a trainer that has found its place gets its true step back."""
+        if self._has_checkpoint:
+            state.global_step = self._first_step
+            self._trainer._globalstep_last_logged = self._first_step
+            self._trainer._initial_global_step = self._first_step
+        return original(args, state, *others, **options)
 
     def _convert_step_of_former_job(self, trainer_state: dict[str, Any]) -> None:
         """Sets ``global_step`` to the step at which this job continues a former job, which may have had another size.
@@ -249,30 +410,28 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
         The run computes that step from the length of the new training.
         """
         trainer = self._trainer
-        args = trainer.args
         saved = self._saved_position
-        batches_per_epoch = find_length(trainer.get_train_dataloader()) or 0
-        if args.max_steps > 0:
-            total_steps = args.max_steps
-        else:
-            steps_per_epoch = divide_rounding_up(batches_per_epoch, args.gradient_accumulation_steps)
-            total_steps = math.ceil(args.num_train_epochs * steps_per_epoch)
+        trainer.get_train_dataloader()
+        total_steps = self._count_total_steps()
         saved.update(self._run.attach(trainer.model, trainer.optimizer, total=total_steps, epochs=self._total_epochs))
         trainer_state["global_step"] = saved.get("steps", trainer_state["global_step"])
         if "resized" in saved and total_steps == trainer_state["max_steps"] and self._run.rank == 0:
             log.warning(
-                "max_steps counts the steps of one rank, and the trainer finds its place in the data by its step. "
-                "So at this size it %s samples",
+                "a step has another number of samples at this size, and the trainer finds its place in the data by its "
+                "step. So with max_steps it %s samples",
                 "repeats some" if saved["resized"] > 1 else "leaves out some",
             )
 
     def get_train_dataloader(self, original: Any, /, *arguments: Any, **options: Any) -> Any:
         """Replaces ``Trainer.get_train_dataloader``: in the training, the loader gives only this rank's batches."""
         loader = original(*arguments, **options)
-        if not self._train_was_called or self._run.world == 1:
+        if not self._train_was_called:
+            return loader
+        length = find_length(loader)
+        if self._run.world == 1:
+            self._plan_rounds(loader, length, divider=None)
             return loader
 
-        length = find_length(loader)
         divided = self._divided_loader
         is_resuming_in_epoch = bool(self._saved_position) and self._has_begun_first_epoch
         if is_resuming_in_epoch and divided and length is not None and length < divided.undivided_length:
@@ -285,11 +444,65 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
         divider = stream or self._run.divide(loader, together=self._batch_repeats)
         if divider:
             self._dividers[id(divider)] = divider
+        if not self._has_begun_first_epoch:
+            self._plan_rounds(loader, length, divider)
+        if divider and self._loads_all_batches:
+            divider.give_all()
         if divider and self._has_begun_first_epoch:
             divider.begin(self._next_epoch - 1)
         elif isinstance(divider, Share) and length:
             self._divided_loader = _DividedLoader(loader, length, divider)
         return loader
+
+    def _plan_rounds(self, loader: Any, undivided_length: int | None, divider: Share | Stream | None) -> None:
+        """Decides how the trainer counts, after the division of its loader."""
+        trainer = self._trainer
+        if self._loads_all_batches:
+            return  # The trainer has asked for its loader a second time.
+        self._counts_all_ranks &= self._run.world == 1 or is_shared(divider)
+        turns = self._run.world if self._counts_all_ranks else 1
+        own = find_length(loader) or 0
+        batches = count_shared_batches(undivided_length or 0, own, turns, self._batch_repeats) if turns > 1 else own
+        per_step = trainer.args.gradient_accumulation_steps
+        own, self._epoch_batches = min(own, batches), batches
+        self._rounds = Rounds(turns, divide_rounding_up(batches, per_step), divide_rounding_up(own, per_step))
+        counts_tokens = self._count_tokens and trainer.args.include_num_input_tokens_seen not in ("no", False)
+        if counts_tokens and turns > 1 and self._batch_repeats == 1:
+            self._loads_all_batches = True
+            wrap_method(trainer, _COUNT_TOKENS_METHOD, lambda *_: None)
+
+    def _take_batches(self, epoch_iterator: Any) -> list[Any] | None:
+        """Begins a round. If the rank loads all batches, it picks its own. In a short round, it repeats some."""
+        self._round += 1
+        if not self._loads_all_batches:
+            return None
+        turns = self._rounds.turns
+        size = turns * self._trainer.args.gradient_accumulation_steps
+        self._uncounted_batches = deque(islice(epoch_iterator, size))
+        return list(islice(cycle(self._uncounted_batches), self._run.rank, size, turns))
+
+    def _find_reached_step(self) -> int:
+        if not self._loads_all_batches:
+            return self._epoch_start_step + self._rounds.count_steps(self._round)
+        steps_left = divide_rounding_up(len(self._uncounted_batches), self._trainer.args.gradient_accumulation_steps)
+        return int(self._trainer.state.global_step + steps_left)
+
+    def _pass_scheduler_step(self) -> None:
+        scheduler = self._trainer.lr_scheduler
+        if scheduler and not hasattr(scheduler, "patience"):  # Such a scheduler steps after an evaluation.
+            scheduler.step()
+
+    def _update_counts(self, state: Any) -> None:
+        if self._rounds.turns == 1:
+            return
+        per_step = self._trainer.args.gradient_accumulation_steps
+        batches = (state.global_step - self._epoch_start_step) * per_step
+        state.epoch = self._next_epoch - 1 + min(batches / (self._epoch_batches or state.max_steps * per_step), 1)
+        if self._count_tokens and self._loads_all_batches:
+            for _ in range(min(per_step, len(self._uncounted_batches))):
+                self._count_tokens(self._uncounted_batches.popleft())
+        else:
+            self._tokens.update(state, self._is_computing)
 
     def _list_stateful_callbacks(self) -> list[Any]:
         """Returns the trainer's callbacks that have a state, such as the callback for early stopping."""
@@ -307,7 +520,8 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
             current_epoch = self._next_epoch - 1
             stream_position = [current_epoch, self._epoch_start_step]
         callback_states = [callback.state().get("attributes", {}) for callback in self._list_stateful_callbacks()]
-        return {"trainer": trainer_state, "stream": stream_position, "callbacks": callback_states}
+        position = {"trainer": trainer_state, "stream": stream_position, "callbacks": callback_states}
+        return {**position, "global_step": self._trainer.state.global_step} if self._counts_all_ranks else position
 
     def _restore_callbacks(self) -> None:
         """Gives the stateful callbacks the attributes that they had before the restart."""
@@ -315,54 +529,24 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
             vars(callback).update(attributes)
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **trainer_objects: Any) -> None:
-        """Starts the run, and gives the trainer and the run the same step. A restarted rank restores its callbacks."""
-        self._start_run(state, trainer_objects)
+        """Starts the run. A restarted rank restores its callbacks."""
+        self._start_run(state, trainer_objects, self._rounds.count_all_rounds(state.max_steps))
         if self._saved_position:
-            saved_step = self._run.steps
-            state.global_step = saved_step
-            self._trainer._globalstep_last_logged = saved_step
-            self._trainer._initial_global_step = saved_step
             self._restore_callbacks()
             if "resumed" in self._saved_position and hasattr(state, "compute_steps"):
                 # Logging, evaluating and saving follow the intervals of this script, not those of the former job.
                 state.compute_steps(args, state.max_steps)
-        elif self._divided_loader and self._run.rank == 0:
-            divided = self._divided_loader
-            self._warn_of_extra_epochs(args, all_batches=divided.undivided_length, rank_batches=len(divided.loader))
-        self._run.steps = state.global_step
-        if batches_per_epoch := find_length(trainer_objects["train_dataloader"]):
-            steps_per_epoch = divide_rounding_up(batches_per_epoch, args.gradient_accumulation_steps)
-            self._next_epoch = state.global_step // steps_per_epoch
-
-    def _warn_of_extra_epochs(self, args: Any, all_batches: int, rank_batches: int) -> None:
-        """Warns if ``max_steps`` fits the epochs on a single rank, so that several ranks would train more epochs.
-
-        A tool may derive ``max_steps`` from the epochs in that way, as axolotl does.
-        """
-        epochs = args.num_train_epochs
-        single_rank_steps = epochs * all_batches / args.gradient_accumulation_steps
-        is_divided = rank_batches < all_batches
-        if args.max_steps > 0 and is_divided and math.isclose(args.max_steps, single_rank_steps, rel_tol=0.05):
-            log.warning(
-                "max_steps is %d, which are %g epochs on one rank. Each rank makes so many steps, so %d ranks "
-                "train %.3g epochs. For %g epochs, set max_steps to %d",
-                args.max_steps,
-                epochs,
-                self._run.world,
-                epochs * all_batches / rank_batches,
-                epochs,
-                math.ceil(args.max_steps * rank_batches / all_batches),
-            )
+        else:
+            self._run.steps = self._rounds.count_all_rounds(state.global_step)
 
     def on_epoch_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         """Tells the samplers and streams of this rank the new epoch, and records the step at which it starts."""
+        # The epoch in which the trainer resumes has begun earlier.
+        if self._has_begun_first_epoch or not self._has_checkpoint:
+            self._epoch_start_step, self._round = state.global_step, 0
         self._has_begun_first_epoch = True
         for divider in self._dividers.values():
             divider.begin(self._next_epoch)
-        # An epoch of a stream that continues after a restart keeps its saved start.
-        saved_epoch, _saved_start_step = self._saved_position.get("stream") or (None, None)
-        if self._next_epoch != saved_epoch:
-            self._epoch_start_step = state.global_step
         self._next_epoch += 1
 
     def on_step_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
@@ -370,6 +554,8 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
 
         Here the trainer has done all that belongs to the last step, including its evaluation and its checkpoint.
         """
+        if not self._is_computing:
+            return
         if self._saved_position:
             # The callbacks are restored a second time: with eval_on_start they have seen one more evaluation.
             self._restore_callbacks()
@@ -388,18 +574,17 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
 class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
     """The callback for an elastic job, in which the ranks come and go, and lease their steps from a coordinator.
 
-    The trainer's ``global_step`` counts the steps of all ranks, so one step of this rank may advance it by many.
+    The trainer's ``global_step`` follows the progress of the group, from the step at which this rank has joined.
     """
-
-    WRAPPED = (*_HuggingFaceCallback.WRAPPED, "get_batch_samples")
 
     def __init__(self, run: DiLoCo, trainer: Any):
         super().__init__(run, trainer)
-        # Up to this step, the trainer has logged, evaluated and saved, or the steps were made before this rank joined.
-        self._handled_step = 0
+        self._joined_step = 0  # The steps up to here were made before this rank joined.
         self._step_increment = 0  # By how much the current step advances ``global_step``.
-        self._means_start_step = 0  # The trainer's mean loss and speed cover the steps after this step.
         self._has_trained = False  # This rank has made a step that was not void.
+
+    def _list_event_hooks(self) -> dict[str, Callable[..., Any]]:
+        return {**super()._list_event_hooks(), "on_epoch_end": self._announce_epoch_end}
 
     def _train(self, train_from: Any, checkpoint: Any) -> Any:
         """Trains without a checkpoint of the trainer, because the group knows the position of the training."""
@@ -471,15 +656,9 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
         finally:
             del accelerator.prepare_data_loader
 
-    def get_batch_samples(self, original: Any, /, epoch_iterator: Any, *arguments: Any, **options: Any) -> Any:
-        """Replaces ``Trainer.get_batch_samples``: takes the next step's batches as the coordinator assigns them.
-
-        The trainer's own iterator is not used. If the group has no more steps, the trainer ends its epoch.
-        """
-        batches = self._epoch.next_step()
-        if not batches:
-            self._trainer.control.should_epoch_stop = True
-        return original(iter(batches), *arguments, **options)
+    def _take_batches(self, epoch_iterator: Any) -> list[Any]:
+        """Takes the next step's batches as the coordinator assigns them. The trainer's own iterator is not used."""
+        return self._epoch.next_step()
 
     def training_step(self, original: Any, /, *arguments: Any, **options: Any) -> Any:
         """Replaces ``Trainer.training_step``: scales the returned loss by the steps that this step stands for.
@@ -516,34 +695,22 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
         self._epoch = self._run.lease(train_dataloader, self._next_epoch, per_step=batches_per_step, limit=batch_limit)
         if self._epoch.joined is not None:
             # A rank that has just joined does not log, evaluate or save for the earlier steps.
-            self._handled_step = self._epoch.joined
+            self._joined_step = min(self._epoch.joined, state.max_steps)
         self._next_epoch += 1
 
-    def _advance_handled_step(self, args: Any, state: Any, group_step: int) -> int:
-        """Returns the trainer's next ``global_step`` on the way to ``group_step``, and records it as handled.
-
-        The step stops early where the trainer must log, evaluate, save, or update TRL's reference model. It does not
-        move while the rank is catching up with the group.
-        """
-        # Strategies other than "steps" have intervals too, but do not use them.
-        intervals = [
-            getattr(state, f"{action}_steps")
-            for action in ("logging", "eval", "save")
-            if getattr(args, f"{action}_strategy") == "steps"
-        ]
-        intervals.append(self._reference_sync_steps)
-        if not self._run.replaying:
-            next_step = find_next_step(self._handled_step, min(group_step, state.max_steps), intervals)
-            self._handled_step = min(next_step, state.max_steps)
-        return self._handled_step
+    def _find_reached_step(self) -> int:
+        """Returns the progress of the group, or 0 while this rank is catching up with it."""
+        return 0 if self._run.replaying else int(min(self._epoch.progress, self._trainer.state.max_steps))
 
     def on_step_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        """Begins the run's step, and moves the trainer's ``global_step`` along with the progress of the group."""
+        """Begins the run's step. It advances ``global_step``, unless that would run ahead of the group."""
+        if not self._is_computing:
+            return
         self._begin_step()
-        group_step = self._epoch.progress
-        if not self._run.is_void:
-            group_step += 1  # The step that begins here.
-        step = self._advance_handled_step(args, state, group_step)
+        step = max(state.global_step, self._joined_step)
+        group_step = self._find_reached_step() + (0 if self._run.is_void else 1)
+        if step < min(group_step, state.max_steps):
+            step += 1
         self._step_increment = step - state.global_step
         state.global_step = step - 1  # The trainer adds 1 after the step.
         if not self._has_trained and not self._run.is_void:
@@ -555,9 +722,8 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
         if not hasattr(trainer, "_initial_global_step"):
             return  # Older versions of Transformers divide by all steps.
         self._step_increment = min(self._step_increment, 1)
-        self._means_start_step = first_step - self._step_increment
-        trainer._initial_global_step = self._means_start_step
-        trainer._globalstep_last_logged = self._means_start_step
+        trainer._initial_global_step = first_step - self._step_increment
+        trainer._globalstep_last_logged = trainer._initial_global_step
         trainer._total_loss_scalar = 0.0
         trainer._tr_loss.zero_()
 
@@ -571,56 +737,44 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         """Counts the step, and corrects the trainer's decisions to log, evaluate, save and stop."""
-        if not self._has_trained:
-            self._has_trained = not self._run.is_void
-        self._count_step()
-        self._update_fractional_epoch(state)
-        if self._step_increment == 0:
-            # The trainer has already handled this value of ``global_step``.
-            _cancel_logging_evaluation_and_saving(control)
+        if self._is_computing:
+            self._has_trained |= not self._run.is_void
+            self._count_step()
+            if self._step_increment == 0:
+                # The trainer has already handled this value of ``global_step``.
+                _cancel_logging_evaluation_and_saving(control)
+        else:
+            # A slow rank would never catch up if it evaluated and saved the same model for several steps.
+            steps_left = self._last_passed_step - state.global_step
+            if args.eval_strategy == "steps" and steps_left >= state.eval_steps:
+                control.should_evaluate = False
+            if args.save_strategy == "steps" and steps_left >= state.save_steps:
+                control.should_save = False
         self._apply_control(args, state, control)
+
+    def _update_counts(self, state: Any) -> None:
+        # A void step does not count, but a rank that has no other steps needs it for its estimate.
+        is_sample = not self._run.is_void or not self._tokens.own_steps
+        self._tokens.update(state, self._is_computing and is_sample)
+        self._update_fractional_epoch(state)
 
     def _update_fractional_epoch(self, state: Any) -> None:
-        """Sets ``state.epoch`` to the group's epoch, plus the fraction of that epoch which the group has trained."""
+        """Sets ``state.epoch`` to the group's epoch, plus the fraction of that epoch which ``global_step`` has made."""
         epoch = self._epoch
-        if epoch.is_over:
-            state.epoch = epoch.number + 1
-        else:
-            steps_in_epoch = max(state.global_step - epoch.origin, 0)
-            state.epoch = epoch.number + min(steps_in_epoch / len(epoch), 1)
+        state.epoch = epoch.number + min(max(state.global_step - epoch.origin, 0) / len(epoch), 1)
+
+    def _announce_epoch_end(self, original: Any, /, args: Any, state: Any, control: Any, **options: Any) -> Any:
+        """Replaces ``CallbackHandler.on_epoch_end``: first leaves the group's epoch, and passes its last steps."""
+        self._close_epoch(state, control)
+        if not self._run.replaying:
+            was_last_epoch = self._next_epoch >= state.num_train_epochs
+            self._pass_steps(state.max_steps if was_last_epoch else self._find_reached_step())
+        if self._epoch.is_over and not self._trainer.control.should_training_stop:
+            state.epoch = self._epoch.number + 1
+        return original(args, state, self._trainer.control, **options)
 
     def on_epoch_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        """Leaves the group's epoch, and lets the trainer log, evaluate and save for the epoch's last steps."""
-        self._close_epoch(state, control)
-        self._update_fractional_epoch(state)
-        if not self._run.replaying and not control.should_training_stop:
-            self._follow_steps_of_other_ranks(args, state, control)
         self._apply_control(args, state, control)
-
-    def _follow_steps_of_other_ranks(self, args: Any, state: Any, control: Any) -> None:
-        """Moves ``global_step`` to the end of the epoch, whose last steps other ranks have made.
-
-        On the way, the trainer's default callback sets in ``control`` whether to log, evaluate, save or stop.
-        """
-        default_flow = sys.modules["transformers.trainer_callback"].DefaultFlowCallback()
-        was_last_epoch = self._next_epoch >= state.num_train_epochs
-        last_step = state.max_steps if was_last_epoch else self._epoch.progress
-        while (step := self._advance_handled_step(args, state, last_step)) > state.global_step:
-            self._skip_to_step(state, step)
-            default_flow.on_step_end(args, state, control)
-        default_flow.on_epoch_end(args, state, control)
-
-    def _skip_to_step(self, state: Any, step: int) -> None:
-        """Advances ``global_step`` over steps of other ranks, and keeps the trainer's mean loss as it is.
-
-        This rank has no loss for those steps, so each of them gets the mean loss so far.
-        """
-        trainer = self._trainer
-        skipped_steps = step - state.global_step
-        logged_steps = max(trainer._globalstep_last_logged - self._means_start_step, 1)
-        trainer._total_loss_scalar += skipped_steps * trainer._total_loss_scalar / logged_steps
-        trainer._globalstep_last_logged += skipped_steps
-        state.global_step = step
 
     def _close_epoch(self, state: Any, control: Any) -> None:
         """Ends the epoch for all ranks. If a rank other than rank 0 stops early, only that rank leaves the epoch."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import logging
 import math
 import os
@@ -9,17 +10,23 @@ import sys
 import warnings
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from copy import copy
 from functools import cache
-from itertools import product
+from itertools import count, islice, product
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from nexus._classes import is_class
 from nexus.torch.explicit import DiLoCo, Epoch, Refusal, Share, Stream, find_length
 from nexus.torch.trainers.common import (
     SCHEDULERS_KEY,
     MetricReporter,
+    Rounds,
+    count_shared_batches,
     divide_rounding_up,
     find_next_step,
+    is_shared,
     refuse_resuming,
     wrap_method,
 )
@@ -86,10 +93,16 @@ class _LightningCallback:
         total_steps = estimated_steps if 0 < estimated_steps < math.inf else 0
         # The epochs decide the length only without ``max_steps``. For Lightning, -1 means that there is no limit.
         epochs = max(trainer.max_epochs or 0, 0) if trainer.max_steps < 0 else 0
-        saved_position = self._run.attach(module, trainer.optimizers, total=total_steps, epochs=epochs)
+        saved_position = self._run.attach(
+            module, trainer.optimizers, total=total_steps, epochs=epochs, own_total=self._count_own_steps(total_steps)
+        )
         self._register_schedulers()
         self._initial_schedulers = list(self._run.state[SCHEDULERS_KEY])
         return saved_position
+
+    def _count_own_steps(self, total_steps: int) -> int:
+        """Returns how many of the training's steps this rank computes, or 0 if that is not known."""
+        return 0
 
     def on_train_batch_start(self, trainer: Any, module: Any, batch: Any, index: int) -> None:
         """Begins the run's step at the first batch of a step. There the run may save or restore its state.
@@ -209,8 +222,52 @@ def _rescale_progress(progress: Any, total_factor: float, count_in_epoch: int) -
     vars(progress.current).update(dict.fromkeys(vars(progress.current), count_in_epoch))
 
 
+class _LoaderStandIn:
+    """A stand-in for the training loader that has the length of all ranks' batches, but loads only those of this rank.
+
+    It has the type and the public attributes of the real loader.
+    """
+
+    def __init__(self, loader: Any, length: int | None, iterate: Callable[[Any], Iterator[Any]]):
+        """``length`` counts the batches of all ranks in an epoch. ``iterate`` yields those that the trainer gets."""
+        self._loader = loader
+        self._length = length
+        self._iterate = iterate
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> Any:
+        """The class of the real loader, so that ``isinstance`` takes this stand-in for a loader."""
+        return type(self._loader)
+
+    def __getattr__(self, name: str) -> Any:
+        """Returns a public attribute of the real loader."""
+        if name.startswith("_"):
+            raise AttributeError(name)
+        return getattr(self._loader, name)
+
+    def __len__(self) -> int:
+        if self._length is None:
+            raise TypeError("the data has no length")
+        return self._length
+
+    def __iter__(self) -> Iterator[Any]:
+        return self._iterate(self._loader)
+
+
+def _copy_container(batch: Any) -> Any:
+    """Returns a batch with the same tensors, from which a hook may remove entries without harm to the original."""
+    return copy(batch) if isinstance(batch, (Mapping, list)) else batch
+
+
+def _is_sigterm(error: BaseException) -> bool:
+    return is_class(type(error), "lightning.SIGTERMException", "pytorch_lightning.SIGTERMException")
+
+
 class _FixedLightningCallback(_LightningCallback):
     """The callback for a fixed job, in which each rank trains on its share of the data.
+
+    The trainer makes all steps of one machine. In each round the rank computes the first step, and *skips* the others:
+    the trainer gets the same batches and outputs again, and runs its schedulers, callbacks and loggers as usual.
 
     A restarted rank gives the trainer's loop and callbacks their saved state.
     """
@@ -229,6 +286,17 @@ class _FixedLightningCallback(_LightningCallback):
         self._loaders_epoch = -1  # The epoch in which the trainer has loaded the current loaders.
         # What ``_read_position`` has returned before a restart. It is empty from the next batch on.
         self._saved_position: dict[str, Any] = {}
+        # False if the script divides its data or runs its optimizers itself, or if the training has begun with release
+        # 0.6.0 or earlier. The trainer then makes only the steps of this rank.
+        self._counts_all_ranks = True
+        self._undivided_lengths: WeakKeyDictionary[Any, int | None] = WeakKeyDictionary()  # By loader.
+        self._first_position = 0  # The batch of the epoch with which the next iteration begins. It begins a round.
+        self._last_batch: Any = None  # Of the last computed step, on its device.
+        self._last_outputs: Any = None
+        loop = trainer.fit_loop.epoch_loop
+        wrap_method(trainer.strategy, "batch_to_device", self.batch_to_device)
+        wrap_method(loop.automatic_optimization, "run", self.optimize)
+        wrap_method(loop, "on_advance_end", self.end_batch)
         if not hasattr(trainer.strategy, "parallel_devices"):
             # Scripts divide their streams by these two values, as in a parallel training.
             trainer.strategy.global_rank = run.rank
@@ -241,9 +309,82 @@ class _FixedLightningCallback(_LightningCallback):
         self._saved_position = self._run.attach(
             trainer.lightning_module, trainer.optimizers, read_loop=self._read_position
         )
+        module = trainer.lightning_module
+        is_former_rule = bool(self._saved_position) and "global_step" not in self._saved_position
+        takes_batches_itself = "dataloader_iter" in inspect.signature(module.training_step).parameters
+        if is_former_rule or takes_batches_itself or not module.automatic_optimization:
+            self._counts_all_ranks = False
+
+    @property
+    def _turns(self) -> int:
+        """The steps in a round."""
+        return self._run.world if self._counts_all_ranks else 1
+
+    @property
+    def _is_skipping(self) -> bool:
+        """Whether the present batch, or else the next one, belongs to a step of another rank."""
+        if self._turns == 1 or self._is_in_step or self._last_outputs is None:
+            return False
+        position = self._trainer.fit_loop.epoch_loop.batch_progress.current.completed
+        return bool(position % (self._turns * self._trainer.accumulate_grad_batches))
+
+    @property
+    def _is_within_round(self) -> bool:
+        """Whether the trainer must still skip batches before it is at a place where all ranks can continue."""
+        return self._is_skipping and not self._trainer.fit_loop.epoch_loop._num_ready_batches_reached()
+
+    def _count_own_steps(self, total_steps: int) -> int:
+        batches = self._trainer.num_training_batches
+        steps = divide_rounding_up(batches, self._trainer.accumulate_grad_batches) if batches < math.inf else 0
+        return Rounds(self._turns, steps, divide_rounding_up(steps, self._turns)).count_all_rounds(total_steps)
+
+    def batch_to_device(self, original: Any, /, *arguments: Any, **options: Any) -> Any:
+        """Replaces ``Strategy.batch_to_device``: a skipped batch is not moved."""
+        if self._turns == 1 or not self._trainer.training:
+            return original(*arguments, **options)
+        if not self._is_skipping:
+            self._last_batch = original(*arguments, **options)
+        return _copy_container(self._last_batch)
+
+    def optimize(self, original: Any, /, *arguments: Any, **options: Any) -> Any:
+        """Replaces Lightning's call of ``training_step``, ``backward`` and the optimizer: a skipped step counts."""
+        loop = self._trainer.fit_loop.epoch_loop
+        if self._turns == 1:
+            return original(*arguments, **options)
+        if not self._is_skipping:
+            self._last_outputs = original(*arguments, **options)
+        elif not loop._should_accumulate():
+            steps = loop.automatic_optimization.optim_progress.optimizer.step
+            steps.increment_ready()
+            steps.increment_completed()
+        return _copy_container(self._last_outputs)
+
+    def end_batch(self, original: Any, /, *arguments: Any, **options: Any) -> None:
+        """Replaces Lightning's last call for a batch: SIGTERM ends the trainer only after its round."""
+        try:
+            original(*arguments, **options)
+        except BaseException as error:
+            if not (_is_sigterm(error) and self._is_within_round):
+                raise
+
+    def _iterate_rounds(self, loader: Any, length: int | None) -> Iterator[Any]:
+        """Yields a batch for each batch of one machine. A round repeats the batches of this rank's step."""
+        first, self._first_position = self._first_position, 0
+        own_batches = iter(loader)
+        step_batches: list[Any] = []
+        for position in count(first) if length is None else range(first, length):
+            per_step = self._trainer.accumulate_grad_batches
+            offset = position % (per_step * self._turns)
+            if offset == 0:
+                step_batches = []
+            if offset < per_step:
+                step_batches.extend(islice(own_batches, 1))
+            if not step_batches:
+                return
+            yield _copy_container(step_batches[offset % len(step_batches)])
 
     def _prepare_train_loader(self, loader: Any) -> Any:
-        """Changes the loader in place so that it gives only the batches of this rank, and returns it."""
+        """Changes the loader in place so that it gives only the batches of this rank. Returns it, or a stand-in."""
         trainer = self._trainer
         self._join_ranks()
         if self._loaders_epoch != trainer.current_epoch:
@@ -251,10 +392,19 @@ class _FixedLightningCallback(_LightningCallback):
             self._dividers = {}
             self._loaders_epoch = trainer.current_epoch
         may_change = bool(trainer.reload_dataloaders_every_n_epochs)
-        stream = self._run.deal(loader)
-        self._dividers[id(loader)] = stream or self._run.divide(loader, may_change=may_change)
+        undivided = find_length(loader)
+        with suppress(TypeError):  # A list of batches cannot be a key, and is not divided.
+            undivided = self._undivided_lengths.setdefault(loader, undivided)
+        divider = self._run.deal(loader) or self._run.divide(loader, may_change=may_change)
+        if not self._dividers and self._run.world > 1 and not is_shared(divider):
+            self._counts_all_ranks = False
+        self._dividers[id(loader)] = divider
         self._set_epoch_of_dividers()
-        return loader
+        if self._turns == 1:
+            return loader
+        own = find_length(loader)
+        length = None if own is None else count_shared_batches(undivided or 0, own, self._turns)
+        return _LoaderStandIn(loader, length, lambda divided: self._iterate_rounds(divided, length))
 
     def _set_epoch_of_dividers(self) -> None:
         """Tells the current epoch to the samplers and streams that select the batches of this rank."""
@@ -270,22 +420,23 @@ class _FixedLightningCallback(_LightningCallback):
 
     def _read_position(self) -> dict[str, Any]:
         """Returns what the run must save so that a restarted trainer continues here."""
-        return {
+        position = {
             "loop": self._trainer.fit_loop.state_dict(),
             "objects": [stateful.state_dict() for stateful in self._list_stateful_objects()],
             "epoch": self._trainer.current_epoch,
         }
+        return {**position, "global_step": self._trainer.global_step} if self._counts_all_ranks else position
 
-    def _rescale_loop_counts(self, batch_ratio: float) -> None:
-        """Converts the loop's counts from a former job. A rank now has ``batch_ratio`` times the batches."""
+    def _rescale_loop_counts(self, batch_ratio: float, steps: int) -> None:
+        """Converts the loop's counts from a former job. The trainer now has ``batch_ratio`` times the batches."""
         trainer = self._trainer
         loop = trainer.fit_loop.epoch_loop
         batches_per_step = trainer.accumulate_grad_batches
-        total_factor = self._run.steps / max(loop._batches_that_stepped, 1)
+        total_factor = steps / max(loop._batches_that_stepped, 1)
 
         steps_in_epoch = int(loop.batch_progress.current.completed * batch_ratio) // batches_per_step
         steps_per_epoch = divide_rounding_up(trainer.num_training_batches, batches_per_step)
-        steps_in_epoch_by_run = self._run.steps - trainer.current_epoch * steps_per_epoch
+        steps_in_epoch_by_run = steps - trainer.current_epoch * steps_per_epoch
         if steps_in_epoch_by_run >= 0 and abs(steps_in_epoch_by_run - steps_in_epoch) <= _ROUNDING_STEPS_MAX:
             # The position must fit the run's step exactly, because a scheduler may refuse a step beyond its end.
             steps_in_epoch = steps_in_epoch_by_run
@@ -293,7 +444,7 @@ class _FixedLightningCallback(_LightningCallback):
         _rescale_progress(loop.batch_progress, total_factor, steps_in_epoch * batches_per_step)
         _rescale_progress(loop.automatic_optimization.optim_progress.optimizer.step, total_factor, steps_in_epoch)
         _rescale_progress(loop.manual_optimization.optim_step_progress, total_factor, steps_in_epoch)
-        loop._batches_that_stepped = self._run.steps
+        loop._batches_that_stepped = steps
 
     def _restore_stateful_objects(self) -> None:
         """Gives the other callbacks, the precision plugin and the data module their state from before the restart."""
@@ -331,8 +482,10 @@ class _FixedLightningCallback(_LightningCallback):
         self._set_epoch_of_dividers()
         if len(dividers) == 1 and isinstance(dividers[0], Share):
             # The sampler of a single loader skips the batches without loading them.
-            dividers[0].skipped = trained_batches
-            batches_to_discard = 0
+            per_round = self._turns * self._trainer.accumulate_grad_batches if self._turns > 1 else 1
+            batches_to_discard = trained_batches % per_round
+            self._first_position = trained_batches - batches_to_discard
+            dividers[0].skipped = self._first_position // self._turns
         else:
             batches_to_discard = trained_batches
         fetcher = iter(loop._data_fetcher)
@@ -356,7 +509,7 @@ class _FixedLightningCallback(_LightningCallback):
             # A finished training goes on. The trainer has counted its last epoch, so it begins with a new epoch.
             trainer.fit_loop.epoch_loop.batch_progress.reset_on_run()
         if "resized" in self._saved_position:
-            self._rescale_loop_counts(self._saved_position["resized"])
+            self._rescale_loop_counts(self._saved_position["resized"], self._saved_position["steps"])
         if self._saved_position["ended"]:
             self._restore_stateful_objects()
             trainer.should_stop = True
@@ -372,60 +525,34 @@ class _FixedLightningCallback(_LightningCallback):
             # Their hooks for the start of the epoch have run a second time, and may have changed their state.
             self._restore_stateful_objects()
             self._saved_position = {}
-        super().on_train_batch_start(trainer, module, batch, index)
+        if not self._is_skipping:
+            super().on_train_batch_start(trainer, module, batch, index)
 
     def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
         """Ends the run's step if the optimizers have stepped. Merges the ranks' models if a checkpoint is due."""
-        self._record_loss(trainer, outputs)
+        if not self._is_skipping:
+            self._record_loss(trainer, outputs)
         if trainer.global_step == self._global_step_before:
             return  # The gradients still accumulate.
-        self._end_step()
-        if trainer.log_every_n_steps and self._run.steps % trainer.log_every_n_steps == 0:
+        self._global_step_before = trainer.global_step
+        if self._is_in_step:
+            self._end_step()
+        steps = trainer.global_step if self._counts_all_ranks else self._run.steps
+        if trainer.log_every_n_steps and steps % trainer.log_every_n_steps == 0:
             self._report_metrics(trainer)
         if any(trainer.global_step % interval == 0 for interval in self._list_checkpoint_intervals()):
             self._run.merge(may_lag=True)
 
     def on_exception(self, trainer: Any, module: Any, error: BaseException) -> None:
         """Lets the run save its state when SIGTERM ends the trainer between two steps. ``begin_step`` does that."""
-        is_sigterm = is_class(type(error), "lightning.SIGTERMException", "pytorch_lightning.SIGTERMException")
         has_training_ended = self._refuses_fit
-        if is_sigterm and not self._is_in_step and not has_training_ended:
+        if _is_sigterm(error) and not (self._is_in_step or self._is_within_round or has_training_ended):
             self._run.begin_step()
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
         """Merges the ranks' models, so that the callbacks at the end of the epoch get the common model."""
         self._is_in_step = False
         self._run.merge(may_lag=True)
-
-
-class _LeasedLoader:
-    """A stand-in for the training loader that yields only the batches which this rank leases in an elastic job.
-
-    It has the type and the public attributes of the real loader.
-    """
-
-    def __init__(self, loader: Any, length: int, iterate: Callable[[Any], Iterator[Any]]):
-        """``length`` counts the batches of all ranks in an epoch. ``iterate`` yields those that this rank leases."""
-        self._loader = loader
-        self._length = length
-        self._iterate = iterate
-
-    @property  # type: ignore[misc]
-    def __class__(self) -> Any:
-        """The class of the real loader, so that ``isinstance`` takes this stand-in for a loader."""
-        return type(self._loader)
-
-    def __getattr__(self, name: str) -> Any:
-        """Returns a public attribute of the real loader."""
-        if name.startswith("_"):
-            raise AttributeError(name)
-        return getattr(self._loader, name)
-
-    def __len__(self) -> int:
-        return self._length
-
-    def __iter__(self) -> Iterator[Any]:
-        return self._iterate(self._loader)
 
 
 def _drop_gradients_if_void(run: DiLoCo, optimizer: Any) -> None:
@@ -507,7 +634,7 @@ class _ElasticLightningCallback(_LightningCallback):
                 "with gang.elastic the ranks must know where a stream ends: give the trainer max_steps or an "
                 "integer in limit_train_batches, or give the dataset a length"
             )
-        return _LeasedLoader(loader, length, self._iterate_leased_batches)
+        return _LoaderStandIn(loader, length, self._iterate_leased_batches)
 
     def _iterate_leased_batches(self, loader: Any) -> Iterator[Any]:
         """Enters the trainer's current epoch, and yields the batches that the coordinator assigns to this rank."""
