@@ -44,7 +44,7 @@ set (depend_on_torch_version test_data_order test_fragments test_group_checkpoin
 # In the full tier, these files start no rank, and most take less time than the import of PyTorch. So `tests/run full` runs
 # them in one process, as torch2.without_ranks.
 string (JOIN | without_ranks data_order ddp_spikes duplicate_batches exchange_costs fixed_interval fragments frames frozen
-        group_checkpoint loop_length model_export model_index other_loops outliers private_interfaces rank_records
+        group_checkpoint loop_length model_export model_index one_clock other_loops outliers private_interfaces rank_records
         replayed_files results revision same_data script_state slow_stop snapshots speed_up_estimate streams tensors undoing)
 
 # These are about the stand-in for a GPU. It needs a PyTorch without CUDA, so they run only on that of conda-forge. Other

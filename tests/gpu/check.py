@@ -11,7 +11,7 @@ import sys
 import traceback
 from pathlib import Path
 
-from checks import CHECKS, Failed, KnownFault, Skipped
+from checks import CHECKS, Failed, Skipped
 
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 STOP_SIGNALS = signal.SIGTERM, signal.SIGINT, signal.SIGHUP
@@ -31,8 +31,6 @@ def judge(name, logs):
         return "passed", getattr(importlib.import_module(module), function)(name.partition(".")[2])
     except Skipped as reason:
         return "skipped", reason
-    except KnownFault as fault:
-        return "known fault", fault
     except KeyboardInterrupt:
         traceback.print_exc()
         return "cut off", ""

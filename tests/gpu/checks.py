@@ -21,10 +21,6 @@ class Skipped(Exception):
     """The text says what the machine lacks."""
 
 
-class KnownFault(Failed):
-    """A fault of Nexus that README.md lists."""
-
-
 @dataclass(frozen=True)
 class Check:
     """function: "MODULE.NAME". It takes the rest of the check's name, and returns the text for the table.

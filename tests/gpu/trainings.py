@@ -8,12 +8,9 @@ from pathlib import Path
 
 import suite
 from catalog import PROGRAMS, Setting
-from checks import HERE, Failed, KnownFault
+from checks import HERE, Failed
 from cluster import HAS_GPU, Alone, find_error, nexus, show, start_cluster, use_first_gpu, wait_for_end
 
-#: Their loader ends one batch before the loop. A fixed job then has two models, and an elastic one steps too often.
-LOOK_AHEAD = "look_ahead", "prefetch"
-LOOK_AHEAD_FAULTS = "different models|Tried to step"
 LOOP_GAIN_MIN = 0.9
 
 
@@ -82,19 +79,15 @@ def check_loop(kind):
     use_first_gpu()
     alone = Alone(HERE / "scripts/loops.py", kind, torchrun=kind == "sharded")
     start_cluster(2, 1)
-    texts, faults = [], []
+    texts = []
     for is_elastic in [False] if kind == "synchronous" else [False, True]:
         try:
             texts.append(_check_loop_in_job(kind, is_elastic, alone))
         except Failed as fault:
             if kind == "whole_graph" and "Refusal" in str(fault) and "CUDA graph" in str(fault):
                 texts.append(f"{str(fault).partition(':')[0]} refused, as the manual says")
-            elif kind in LOOK_AHEAD and re.search(LOOK_AHEAD_FAULTS, str(fault)):
-                faults.append(str(fault)[:120])
             else:
                 raise
-    if faults:
-        raise KnownFault("\n".join(faults))
     return f"loss alone {_read_results(alone.wait())[0][1]:.3g}, {', '.join(texts)}"
 
 

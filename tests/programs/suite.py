@@ -122,8 +122,8 @@ def check_amount(program, setting, trials):
     found = trials["two ranks"]["samples"] / trials["baseline"]["samples"]
     least, most = {
         "epochs": (1, 1),
-        "steps": (1 / setting.processes,) * 2 if setting.elastic else (2, 2),
-        "draws": (1, 2) if setting.elastic else (2, 2),
+        "steps": (1 / setting.processes,) * 2 if setting.elastic else (1, 1),
+        "draws": (1, 1),
     }[program.length]
     if not 0.95 * least <= found <= (1.5 if setting.elastic and most < 2 else 1.25) * most:
         yield f"two ranks train {found:.2f} times the baseline's samples"

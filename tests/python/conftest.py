@@ -46,6 +46,21 @@ def user_cache(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["XDG_CACHE_HOME"] = str(tmp_path_factory.mktemp("user-cache"))
 
 
+@pytest.fixture(autouse=True)
+def keep_torch(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Undoes what a loop that skips steps has replaced in PyTorch."""
+    if torch := sys.modules.get("torch"):
+        for owner, names in (
+            (torch, ["save"]),
+            (torch.nn.Module, ["__call__", "state_dict"]),
+            (torch.autograd, ["backward", "grad"]),
+            (torch.nn.utils, ["clip_grad_norm_"]),
+            (getattr(torch.amp, "GradScaler", torch.cuda.amp.GradScaler), ["step", "unscale_", "update"]),
+        ):
+            for name in names:
+                monkeypatch.setattr(owner, name, getattr(owner, name))
+
+
 @pytest.fixture(scope="session", autouse=True)
 def keep_failed_files(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> None:
     """pytest keeps only its last three folders, so later files of a tier would remove the logs of a failure."""

@@ -22,7 +22,7 @@ from torch.utils.data import (DataLoader, RandomSampler, Sampler, SubsetRandomSa
 import nexus
 from nexus.torch.core.data import order
 from nexus.torch.core.state import SavedTrainState, generators
-from nexus.torch.auto.discovered_state import DiscoveredState, find_schedulers
+from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.epochs import ScriptEpochs
 from nexus.torch.core.data.epochs import Position
 from nexus.torch.core.data.loaders import as_loader, can_divide, copy_loader
@@ -64,9 +64,14 @@ def make(samples: int = 1003, **options: Any) -> DataLoader[Any]:
     return DataLoader(TensorDataset(torch.arange(samples)), **{"batch_size": 16, **options})
 
 
+def mock_script() -> Mock:
+    never = dict.fromkeys(("is_empty_epoch", "has_loop_counter", "is_loop_behind"), lambda *_: False)
+    return Mock(has_trained=lambda _: True, train_state=DiscoveredState(), **never)
+
+
 def observe(loader: DataLoader[Any], rank: int, world: int, target: Position | None = None) -> Loop:
     loop = Loop(target is not None)
-    ScriptEpochs(loader, divide(loader, rank, world, Division(7)), loop, target, Mock(is_empty_epoch=lambda _: False))
+    ScriptEpochs(loader, divide(loader, rank, world, Division(7)), loop, target, mock_script())
     return loop
 
 
@@ -137,7 +142,7 @@ def test_a_rank_returns_to_its_position(workers: int) -> None:
 
     loader = start()
     loop = Loop()
-    passes = ScriptEpochs(loader, divide(loader, 1, 2, Division(7)), loop, None, Mock())
+    passes = ScriptEpochs(loader, divide(loader, 1, 2, Division(7)), loop, None, mock_script())
     whole = [[batch.tolist() for batch, in loader] for _ in range(2)]
     third = iter(loader)
     for _ in range(5):
@@ -162,7 +167,7 @@ def test_a_rank_returns_to_the_end_of_a_pass() -> None:
 
 def test_a_pass_that_was_left_is_over() -> None:
     loader = make()
-    passes = ScriptEpochs(loader, divide(loader, 0, 2, Division(7)), Loop(), None, Mock())
+    passes = ScriptEpochs(loader, divide(loader, 0, 2, Division(7)), Loop(), None, mock_script())
     for batch in loader:
         break
     assert passes.position.ended and passes.position.batches_given == 1
@@ -200,13 +205,12 @@ def test_enumerate_continues_after_a_restart(pending: int) -> None:
     def wrapped(loader):  # as tqdm
         yield from loader
 
-    other = enumerate("ab")
     for wrap in (iter, wrapped):
-        loader = make()
-        loop = observe(loader, 0, 2, Position(0, 20, pending_batches=pending))
+        loader, loop, script = make(), Loop(is_catching_up=True), mock_script()
+        script.is_loop_behind = lambda _: True
+        ScriptEpochs(loader, divide(loader, 0, 2, Division(7)), loop, Position(0, 20, pending_batches=pending), script)
         numbers = [number for number, _ in enumerate(wrap(loader), 1) if not loop.is_catching_up]
         assert numbers == list(range(21, len(loader) + 1))
-    assert next(other) == (0, "a")
 
 
 def test_looking_at_the_data_does_not_change_the_order() -> None:
@@ -292,7 +296,7 @@ def test_a_rank_returns_into_an_endless_pass(small_blocks, world, has_length):
         return make(sampler=Endless() if has_length else map(random.randrange, itertools.repeat(1000)))
 
     loader = start()
-    passes = ScriptEpochs(loader, divide(loader, 0, world, Division(7)), Loop(), None, Mock())
+    passes = ScriptEpochs(loader, divide(loader, 0, world, Division(7)), Loop(), None, mock_script())
     batches = iter(loader)
     first(batches, 40)
     position, rest = replace(passes.position, pending_batches=0), first(batches, 10)
@@ -477,12 +481,12 @@ def test_state_of_every_scheduler() -> None:
 
     optimizer, schedulers = build()
     advance(optimizer, schedulers, 7)
-    assert len(find_schedulers([optimizer])) == len(schedulers)
-    state = pack({"holders": [one.state_dict() for one in [optimizer, *find_schedulers([optimizer])]]})
+    assert len(DiscoveredState([optimizer], []).schedulers) == len(schedulers)
+    state = pack({"holders": [one.state_dict() for one in [optimizer, *DiscoveredState([optimizer], []).schedulers]]})
     expected = advance(optimizer, schedulers, 9)
     optimizer, schedulers = build()
     advance(optimizer, schedulers, 1)
-    for holder, saved in zip([optimizer, *find_schedulers([optimizer])], unpack(state)["holders"]):
+    for holder, saved in zip([optimizer, *DiscoveredState([optimizer], []).schedulers], unpack(state)["holders"]):
         holder.load_state_dict(saved)
     assert advance(optimizer, schedulers, 9) == expected
 

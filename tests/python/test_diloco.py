@@ -65,7 +65,7 @@ def test_the_ranks_learn_one_model(cluster: Cluster) -> None:
     printed = cluster.run(train, ranks=3)
     assert len({find(text, "final") for text in printed}) == 1
     assert int(find(printed[0], "epoch 2").split()[-1]) > 800  # plain means give about 875 at any interval, chance 300
-    assert "3 ranks share the data: 25 batches in each epoch instead of 75" in printed[0]
+    assert "3 ranks share the data: each trains 25 of the 75 batches" in printed[0]
     assert "the ranks exchange" in printed[0]
 
 
@@ -123,11 +123,11 @@ def learn(model: nn.Module, optimizer: torch.optim.Optimizer, x: torch.Tensor) -
 
 
 def local_steps(steps: int, every: int, overlap: int, rate: float, momentum: float) -> None:
-    """A loop without a loader."""
+    """A loop without a loader, in which each rank counts its own steps."""
     model = make_model()
     optimizer = torch.optim.SGD(model.parameters(), 0.1)
     run = nexus.torch.diloco(model, optimizer, every=every, overlap=overlap, outer_lr=rate, outer_momentum=momentum)
-    for step in range(steps):
+    for step in range(run.steps, steps):
         learn(model, optimizer, batch(run.rank, step))
     run.merge()
     print(json.dumps([parameter.tolist() for parameter in model.parameters()]))

@@ -30,7 +30,6 @@ from nexus.torch.elastic.leases import LeaseQueue
 from nexus.torch.elastic.units import Grid
 from nexus.torch.trainers.common import find_next_step
 from nexus.torch.elastic.epoch_record import EpochRecord
-from nexus.torch.auto.elastic_loops import intercept_steps
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.rates import GroupLearningRates
 from nexus.torch.elastic.step_counter import StepCounter
@@ -158,13 +157,7 @@ def curve(schedule, steps):
 
 
 def make_rates(optimizer, progress=int, counter=None):
-    rates = GroupLearningRates(
-        DiscoveredState([optimizer], []),
-        counter or StepCounter(),
-        progress,
-        lambda scheduler: intercept_steps(rates, type(scheduler)),
-    )
-    return rates
+    return GroupLearningRates(DiscoveredState([optimizer], []), counter or StepCounter(), progress)
 
 
 @pytest.mark.parametrize(("schedule", "period"), [(cycle, 1), (warm_cosine, 3)])
@@ -176,7 +169,7 @@ def test_a_scheduler_follows_the_progress_of_the_group(schedule, period):
     rates.begin_epoch(0)
     for own in range(1, 10):
         counter.batches, progress = own * period, 4 * own * period
-        scheduler.step()
+        rates.step(scheduler)
         assert optimizer.param_groups[0]["lr"] == expected[4 * own if own > 1 else 1]
     state = EpochRecord.decode(EpochRecord(rates=rates.read()).encode()).rates
     rates.end_epoch(1000)  # not past the end of the curve
@@ -194,7 +187,7 @@ def test_a_repeated_batch_does_not_advance_the_scheduler():
     rates.begin_epoch(0)
     for progress in (0, 0, 1, 2, 2, 3):
         counter.begin_batch(None)
-        scheduler.step()
+        rates.step(scheduler)
         assert scheduler.last_epoch == progress
 
 
@@ -213,7 +206,7 @@ def test_steps_with_repeated_and_new_batches_do_not_lead_the_scheduler_past_the_
         counter.begin_batch(None)
         progress += gain
         if number % accumulation == 0:
-            scheduler.step()
+            rates.step(scheduler)
     rates.end_epoch(progress)
     assert scheduler.last_epoch == BATCHES // accumulation
 
@@ -229,7 +222,7 @@ def test_a_rank_that_repeats_nothing_makes_each_step_of_its_script(batches, accu
         counter.begin_batch(None)
         if progress % accumulation == 0 or progress == batches:
             for _ in range(calls):
-                scheduler.step()
+                rates.step(scheduler)
             expected += calls
         assert scheduler.last_epoch == expected
 
@@ -347,11 +340,12 @@ def train(folder, story, epochs=6, accumulation=1, workers=0):
         for index, (x, y, numbers) in enumerate(loader):
             loss(model, x, y).backward()
             iteration, seen = iteration + 1, seen + 1
+            assert run.replaying or iteration == epoch * BATCHES + index + 1
             samples += numbers.tolist()
             if (index + 1) % accumulation == 0:
                 optimizer.step()
                 scheduler.step()
-                if next(model.parameters()).grad is not None:
+                if not run.is_void:
                     print("step", json.dumps([epoch, run.progress, scheduler.last_epoch, samples]))
                     tell(folder, (epoch, index))
                 optimizer.zero_grad()
@@ -411,9 +405,8 @@ def check_samples(logs, epochs, repeats):
 
 
 def check_schedule(logs, accumulation=1):
-    """After its first step, when it knows how the script calls the scheduler, each rank is at the group's progress."""
     for text in logs.values():
-        assert all(abs(last - progress / accumulation) <= 2 for _, progress, last, _ in steps(text)[1:]), text
+        assert all(last * accumulation == progress for _, progress, last, _ in steps(text)), text
 
 
 def relay(folder, moment):
@@ -423,11 +416,9 @@ def relay(folder, moment):
     elif (RANK, ATTEMPT, moment) == (0, 0, (2, 3)):
         mark(folder, "third pass")
         wait_for(folder, "joined")
-    elif (RANK, ATTEMPT) == (0, 0) and isinstance(moment, tuple) and (2, 20) <= moment < (3, 0):
-        time.sleep(1)  # leaves a part of the pass to rank 1, also if that stands still: otherwise no warning is due
     elif (RANK, moment) == (1, "start"):
         wait_for(folder, "third pass")
-    elif (RANK, moment) == (1, (2, 3)):
+    elif RANK == 1 and isinstance(moment, tuple) and not Path(folder, "joined").exists():
         mark(folder, "joined")
     elif (RANK, moment) == (1, 2):
         wait_for(folder, "killed")
@@ -442,7 +433,6 @@ def test_a_rank_joins_and_one_is_killed_and_the_last_rank_0_saves_the_final_mode
     logs = finish(cluster, submit(cluster, train, str(tmp_path), "relay"))
     check_samples(logs, 6, repeats=BATCHES)
     check_schedule(logs)
-    assert "counts only the steps of rank 0 in `iteration`" in logs[0, 0]
     assert {step[0] for step in steps(logs[1, 0])} == {2, 4, 5} and not steps(logs[0, 1])
     assert lines(logs[0, 1], "final") == lines(logs[1, 0], "final")
     assert lines(logs[0, 1], "final")[0].endswith(f" {6 * BATCHES} 6")
@@ -566,13 +556,14 @@ def limited(folder, how):
         with torch.no_grad():
             for old, new in zip(average.parameters(), model.parameters()):
                 old.lerp_(new, 0.05)
-        print("step", scheduler.last_epoch)
-        time.sleep(0.03)
+        if not run.is_void:
+            print("step", scheduler.last_epoch)
+            time.sleep(0.03)
         if (RANK, ATTEMPT) == (0, 0) and scheduler.last_epoch >= 120:
             mark(folder, "middle")
             wait_for(folder, "joined")
             die()
-        if RANK and not run.replaying:
+        if RANK and not run.is_void:
             mark(folder, "joined")
 
     if how == "steps":
@@ -622,7 +613,7 @@ def share_a_stream(folder, accumulation, is_late):
             is_awaited = (
                 epoch == 2 and not Path(folder, f"trained {1 - RANK}").exists()
             )  # both must share all of the last pass
-            time.sleep(0.5 if is_awaited else 0.04)
+            time.sleep(0 if run.is_void else 0.5 if is_awaited else 0.04)
             if not index % accumulation:
                 optimizer.step()
                 optimizer.zero_grad()
@@ -643,43 +634,42 @@ def test_ranks_share_a_stream_without_a_length(cluster, tmp_path, accumulation, 
     counts = Counter((step[0], sample) for text in logs.values() for step in steps(text) for sample in step[3])
     assert {counts[3, sample] for sample in range(len(INPUTS))} == {1}, logs
     assert abs(len(counts) - 4 * len(INPUTS)) <= 16 and abs(sum(counts.values()) - len(counts)) <= 32, logs
-    assert all(len(steps(text)) > 10 for text in logs.values()) and "share the stream" in logs[0, 0] + logs[1, 0], logs
-    for text in logs.values():  # in its first step, a rank learns how the script calls the scheduler
-        assert sum(abs(last - progress / accumulation) > 3 for _, progress, last, _ in steps(text)) <= 1, text
+    assert all(len(steps(text)) > 10 for text in logs.values()), logs
+    check_schedule(logs, accumulation)
     assert lines(logs[0, 0], "final") == lines(logs[1, 0], "final") != []
 
 
-def draw_rounds(folder, mistakes):
-    """Has no loader. Rank 1 joins after 40 steps."""
+def draw_rounds(folder):
+    """Has no loader, and draws its batches with a generator of its own. Rank 1 joins after 40 steps."""
     if RANK:
         wait_for(folder, "middle")
     model, optimizer, _ = make()
-    source, sums = torch.Generator().manual_seed(7 + RANK * (not mistakes)), []
+    source = torch.Generator().manual_seed(7)
     run = nexus.torch.diloco(model, optimizer, every=4)
-    done, own_turns = 0, iter(range(10_000))  # an iterator is not restored
-    for turn in range(10_000) if mistakes else iter(lambda: done, None):  # noqa: B023 - as a while loop
+    for turn in range(25):
         for _ in range(4):
-            x, y, _numbers = NUMBERED[torch.randint(len(NUMBERED), (8,), generator=source)]
+            x, y, numbers = NUMBERED[torch.randint(len(NUMBERED), (8,), generator=source)]
             optimizer.zero_grad()
             loss(model, x, y).backward()
+            is_computed = not run.is_void
             optimizer.step()
-            sums.append(float(x.sum()))
-            time.sleep(0.03)
-        done += 1
-        if turn > 20:
+            if is_computed and not run.replaying:
+                print("step", json.dumps(numbers.tolist()))
+                mark(folder, f"trained {RANK}")
+                time.sleep(0.03)
+        if turn == 10 and not RANK:
             mark(folder, "middle")
-        if RANK and next(own_turns) >= 3:
-            mark(folder, "joined")
-        if Path(folder, "joined").exists():
-            break
+            wait_for(folder, "trained 1")
     run.merge()
+    show(model)
 
 
-@pytest.mark.parametrize("mistakes", [True, pytest.param(False, marks=nightly)])
-def test_a_late_rank_says_what_is_wrong_with_a_loop_without_a_loader(cluster, tmp_path, mistakes):
-    late = finish(cluster, submit(cluster, draw_rounds, str(tmp_path), mistakes), attempts=1)[1, 0]
-    assert ("its loop begins anew" in late) == ("train on the same batches" in late) == mistakes, late
-    assert re.search("variables of the script are restored: .*source, sums", late), late
+def test_a_late_rank_shares_the_steps_of_a_loop_without_a_loader(cluster, tmp_path):
+    logs = finish(cluster, submit(cluster, draw_rounds, str(tmp_path)), attempts=1)
+    source = torch.Generator().manual_seed(7)
+    expected = [torch.randint(len(NUMBERED), (8,), generator=source).tolist() for _ in range(100)]
+    assert sorted(steps(logs[0, 0]) + steps(logs[1, 0])) == sorted(expected), logs
+    assert lines(logs[0, 0], "final") == lines(logs[1, 0], "final") != []
 
 
 def large(folder, codec):

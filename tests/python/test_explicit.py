@@ -270,16 +270,6 @@ def train_batch(model, optimizer, scheduler, average, index, batch):
     return index % 2
 
 
-def two_lines():
-    model, optimizer, loader = make(Noisy(*DATA.tensors), shuffle=True)
-    nexus.torch.diloco(model, optimizer, loader, every=5, overlap=2)
-    scheduler, average = OneCycleLR(optimizer, 0.03, total_steps=4 * len(loader) // 2), torch.zeros(16)
-    for _ in range(4):
-        for index, batch in enumerate(loader):
-            train_batch(model, optimizer, scheduler, average, index, batch)
-    show(model, average.sum().item(), 4, 64)
-
-
 def explicit(deaths):
     model, optimizer, loader = make(Noisy(*DATA.tensors), shuffle=True)
     before = torch.save, sys.exit, type(loader), loader.batch_sampler, OneCycleLR.step
@@ -303,9 +293,9 @@ def explicit(deaths):
     show(model, state["average"].sum().item(), state["epochs"], state["batches"])
 
 
-def test_both_forms_give_the_same_bits_also_after_restarts(cluster):
+def test_restarts_change_no_bit(cluster):
     """The rank fails with accumulated gradients, at the beginning of an epoch, between two, and after the last one."""
-    calm = cluster.run(two_lines)
+    calm = cluster.run(explicit, [])
     job = cluster.submit(explicit, [[1, 9], [2, 1], [2, "end"], "after"], restart={"attempts": 4, "delay": "10ms"})
     phase, logs = cluster.wait(job), [cluster.logs(job, 1, "--attempt", str(attempt)) for attempt in range(5)]
     assert phase == "succeeded", "\n".join(logs)

@@ -70,17 +70,13 @@ def test_a_generator_knows_how_its_loop_was_left(loop, ending, wrap):
     assert endings == [ending] * 100
 
 
-@pytest.mark.parametrize("wrap", [iter, wrapped])
-def test_only_the_enumerate_of_the_loop_skips_numbers(wrap):
-    def batches():
-        yield "a"
-        frames.advance_enumerate(10)
-        yield "b"
-
-    other, numbers = enumerate(wrapped("xy")), []
-    for number, _ in enumerate(wrap(batches()), 1):
-        numbers += [number, next(other)[0]]
-    assert numbers == [1, 0, 12, 1]
+def test_a_generator_knows_whether_a_for_statement_uses_its_batch():
+    names = {"__name__": "nexus.loop", "frames": frames}
+    exec("def batches(): yield frames.is_in_for(), frames.is_in_plain_for()", names)  # noqa: S102 - as a part of Nexus
+    batches = names["batches"]
+    for found in enumerate(batches()):
+        assert found == (0, (True, True))
+    assert next(batches()) == (False, False)
 
 
 @pytest.mark.parametrize(

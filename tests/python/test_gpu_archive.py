@@ -29,7 +29,7 @@ def start(top, logs, *parts):
 
 def read_table(run):
     print(output := run.communicate()[0])
-    return dict(re.findall(r"^(\S+) +(passed|skipped|known fault|FAILED|cut off) +\d+ s", output, re.MULTILINE))
+    return dict(re.findall(r"^(\S+) +(passed|skipped|FAILED|cut off) +\d+ s", output, re.MULTILINE))
 
 
 def test_a_page_and_a_loop_pass(top, tmp_path):

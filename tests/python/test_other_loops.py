@@ -6,6 +6,7 @@ import os
 import re
 import signal
 from collections import UserList
+from contextlib import nullcontext
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -16,10 +17,9 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.auto.counts import WHILE_ADVICE, StepVariableCheck
+from nexus.torch.auto.counts import StepVariableCheck
 from nexus.torch.auto.engines import RestoredEngines
 from nexus.torch.auto.discovered_state import DiscoveredState
-from nexus.torch.auto.last_batch import EvaluationDetector
 from nexus.torch.auto.epochs import ScriptEpochs
 from nexus.torch.auto.script import ScriptState
 from nexus.torch.core import start
@@ -33,7 +33,7 @@ RANK, ATTEMPT = (int(os.environ.get(f"NEXUS_{name}", "0")) for name in ("RANK", 
 RESTART = {"attempts": 1, "delay": "100ms"}
 X = torch.randn(128, 4, generator=torch.Generator().manual_seed(1))
 Y = X.sum(1, keepdim=True)
-BATCHES = 8  # of each of two ranks
+BATCHES = 8  # of each of two ranks, so the script gets twice as many
 
 
 def make():
@@ -153,35 +153,24 @@ def test_the_advice_for_an_optimizer_fits_the_mistake():
 
 
 @pytest.mark.parametrize(
-    ("before", "values", "outcome"),
+    ("values", "stops"),
     [
-        (4, [100, 5], "stops"),  # a for loop over the steps
-        (80, [81], "warns"),  # it has lost only the batches of the open pass
-        (4, [101, 102], ""),  # a while loop
-        (4, [101, 0, 1], ""),  # a second training begins
-        (4, [101, 102, 103, 5], ""),
+        ([100, 5], True),  # a for loop over the steps
+        ([101, 102], False),  # a while loop
+        ([101, 0, 1], False),  # a second training begins
+        ([101, 102, 103, 5], False),
     ],
 )
-def test_a_count_that_falls_after_a_restart(caplog, before, values, outcome):
+def test_a_count_that_falls_after_a_restart(values, stops):
     saved = SavedVariables({"main:step": 100, "main:size": 50}, first={"main:step": 0})
-    counts = StepVariableCheck({"main:step": before, "main:size": 1}, saved, [100], 3, WHILE_ADVICE, harmless_fall=20)
-    try:
+    for step in [0]:  # noqa: B007 - the check is about the variables of running loops
+        counts = StepVariableCheck({"main:step": 4, "main:size": 1}, saved, 100, 3)
+    with pytest.raises(Refusal, match="begin its range at run.steps") if stops else nullcontext():
         for step in values:
             counts.check({"main:step": step, "main:size": 2}.copy)
-    except Refusal as error:
-        assert outcome == "stops" and "`while step < total:`" in str(error)
-    else:
-        assert outcome == "warns" * ("the loop over step has begun anew" in caplog.text)
 
 
-def test_a_counter_that_no_loop_assigns_only_warns(caplog):
-    saved = SavedVariables({"main:number": 100}, first={"main:number": 0})
-    counts = StepVariableCheck({"main:number": 4}, saved, [100], 3, WHILE_ADVICE, harmless_fall=20)
-    counts.check({"main:number": 5}.copy)
-    assert "the variable number has fallen back" in caplog.text and "repeats" not in caplog.text
-
-
-def follow(folder, monkeypatch, loader, model, saved=None, target=None, last_batch=None):
+def follow(folder, monkeypatch, loader, model, saved=None, target=None):
     monkeypatch.setattr("nexus.torch.auto.script.task_path", lambda *_: folder)
     holders, owner = DiscoveredState(), Loop(target is not None)
     holders.untrained.models = [model]
@@ -189,27 +178,7 @@ def follow(folder, monkeypatch, loader, model, saved=None, target=None, last_bat
     if saved:
         script.set_target(saved)
     share = divide(loader, 0, 2, Division(7))
-    return ScriptEpochs(loader, share, owner, target, script, test_detector=last_batch), script
-
-
-@pytest.mark.parametrize("logs", [False, True])
-@pytest.mark.parametrize("counts", [False, True])
-def test_only_a_test_within_the_last_batch_begins_an_exchange(tmp_path, monkeypatch, counts, logs):
-    (model, optimizer, loader), events = make(), []
-    last_batch = EvaluationDetector([model], lambda: events.append("exchange"))
-    passes, _ = follow(tmp_path, monkeypatch, loader, model, last_batch=last_batch)
-    for _ in range(2):
-        batches = iter(loader)
-        for batch in itertools.islice(batches, BATCHES if counts else None):
-            for _ in range(2):
-                step(model, optimizer, batch)
-                passes.count_step()
-            if logs:
-                model(X)
-        events.append("test")
-        with torch.no_grad():
-            nn.Tanh()(model(X) + model(X))
-    assert events == (["test", "exchange"] if counts else ["test"]) * 2
+    return ScriptEpochs(loader, share, owner, target, script), script
 
 
 @pytest.mark.parametrize("always", [False, True])
@@ -298,7 +267,7 @@ def run_engine(death):
 def test_an_engine_tests_the_common_model_and_continues_in_its_epoch(cluster):
     calm = find_results(cluster.run(run_engine, 0))
     assert calm[0] == calm[1] and [line.split()[0] for line in calm[0]] == list("1234")
-    for death in (2 * BATCHES + 1, 2 * BATCHES + 5):
+    for death in (4 * BATCHES + 1, 4 * BATCHES + 9):
         printed = cluster.run(run_engine, death, restart=RESTART)
         killed = find_results(printed)
         assert killed[0] == calm[0] and killed[1][-2:] == calm[0][-2:] and "not restored" not in printed[1]
@@ -350,19 +319,11 @@ def count_steps(how):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("how", ["for", "run.steps", "ddp"])
-def test_a_loop_that_begins_anew_stops_the_job(cluster, how):
-    job = cluster.submit(count_steps, how, restart={**RESTART, "attempts": 3})
-    assert cluster.wait(job) == "failed"
-    assert "the loop over number has begun anew" in cluster.nexus("job", "show", job)
-    assert not cluster.logs(job, 1, "--attempt", "2")
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("how", ["while", "ddp while"])
-def test_the_advised_loop_continues_and_ends_quietly(cluster, how):
+@pytest.mark.parametrize("how", ["for", "run.steps", "while", "ddp", "ddp while"])
+def test_a_loop_over_steps_continues_and_ends_quietly(cluster, how):
     printed = cluster.run(count_steps, how, restart=RESTART)
-    assert find_results(printed) == [[str(6 * BATCHES)]] * 2 and "continues at step" in printed[1]
+    own_steps = 6 * BATCHES if how.startswith("ddp") else 3 * BATCHES
+    assert find_results(printed) == [[str(own_steps)]] * 2 and "continues at step" in printed[1]
     assert not re.search("begun anew|Traceback|Exception ignored", "".join(printed))
 
 

@@ -56,11 +56,8 @@ def test_rows_survive_the_mean_of_many_ranks():
     assert table.decode(before - change, 200) == bytes(3) + b"".join(rows.values())
 
 
-def test_notes_have_room_for_later_fields():
-    rows = bytearray(NOTES.encode())
-    assert ROW_BYTES == 120 and not any(rows[ROW_BYTES - 9 : ROW_BYTES])
-    rows[ROW_BYTES - 9 : ROW_BYTES] = b"\xff" * 9
-    assert SyncHeaders.decode(bytes(rows)) == NOTES
+def test_a_row_keeps_its_size():
+    assert ROW_BYTES == 120 and SyncHeaders.decode(NOTES.encode()) == NOTES
 
 
 def test_notes_of_release_0_4():

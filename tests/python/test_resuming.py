@@ -109,12 +109,13 @@ def read_batches(folder):
     return [line for path in Path(folder).glob("*.batches") for line in path.read_text().splitlines()]
 
 
-def step(folder, model, optimizer, scheduler, batch):
+def step(folder, model, optimizer, scheduler, batch, run=None):
     x, y, numbers = batch
     optimizer.zero_grad()
     loss = nn.functional.cross_entropy(model(x), y)
     loss.backward()
-    note(folder, numbers, optimizer.param_groups[0]["lr"])
+    if not (run and run.is_void):
+        note(folder, numbers, optimizer.param_groups[0]["lr"])
     optimizer.step()
     scheduler.step()
     return loss
@@ -128,14 +129,14 @@ def own_loop(folder, how):
         torch.distributed.init_process_group("gloo")
         model = nn.parallel.DistributedDataParallel(net)
     if how == "ddp":
-        model = nexus.torch.DistributedDataParallel(net, optimizer, loader)
+        model, run = nexus.torch.DistributedDataParallel(net, optimizer, loader), None
     else:
-        nexus.torch.diloco(model, optimizer, loader, every=5)
+        run = nexus.torch.diloco(model, optimizer, loader, every=5)
     total = EPOCHS * len(loader)
     scheduler = LambdaLR(optimizer, lambda done: 1 - done / total)
     for _ in range(EPOCHS):
         for batch in loader:
-            loss = step(folder, model, optimizer, scheduler, batch)  # noqa: F841 - Nexus reads it
+            loss = step(folder, model, optimizer, scheduler, batch, run)  # noqa: F841 - Nexus reads it
     return net
 
 

@@ -134,7 +134,7 @@ def test_the_log_says_how_many_batches_a_moved_rank_skips(moment):
 @simulated
 def test_the_log_counts_a_cycle_whose_sync_header_outlives_its_rank():
     """The sync headers wait for the second copy, beside rank 1, while rank 0 moves."""
-    faults = Fault("cut", 1, 10, calls=30, seconds=20), Fault("lose_files", 0, 12, calls=30)
+    faults = Fault("cut", 1, 11, calls=30, seconds=20), Fault("lose_files", 0, 13, calls=30)
     outcome = train(make(*faults, machines=[Machine(2, joins_at_s=0.1), Machine()], options={**MEAN, "overlap": 0}))
     assert outcome.find(r"lacks up to (\d+)") == [6], outcome.log
 
@@ -231,7 +231,8 @@ def test_only_ranks_with_the_same_model_train_before_it_travels(differs):
         wrap(nexus.torch, "diloco", diloco)
 
     outcome = train(make(**SLOW), watch)
-    assert outcome.find(r"fragment 0 leaves at step (\d+)") == [0 if differs else 3] * 2, outcome.log
+    # Rank 1 also computes the first batch of rank 0, to have results for the steps that it skips.
+    assert sorted(outcome.find(r"fragment 0 leaves at step (\d+)")) == ([0, 0] if differs else [3, 4]), outcome.log
 
 
 @pytest.mark.parametrize("kind", ["kill", "lose_files", "kill_nodes"])

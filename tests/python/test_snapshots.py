@@ -17,7 +17,7 @@ HELD = (
 DATA = "division, fingerprints, by batch, deals, trained"
 KEYS = {
     Snapshot: f"{HELD}, {DATA}, holders, generators, own, rest, batches, since, total, pace, same rates, release, sums, given, steps, "
-    "position, gradients, over, script, early, at step, ended, framework, trainer, callbacks, loop, objects, schedule",
+    "position, gradients, over, script, early, at step, ended, framework, trainer, callbacks, loop, objects, schedule, clock",
     SynchronousSnapshot: f"{HELD}, {DATA}, model, frozen, gradients, steps, seed, agreed, position, details, script, epochs, checkpoint, "
     "schedule",
     SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies, rates, objects, sums, program, epoch",
@@ -30,7 +30,7 @@ KEYS = {
     elastic_checkpoints.ElasticCheckpoint: "model, shapes, position, base, buffers, late, momentum, time, state, own, "
     "is changed, has momentum",
     epoch_record.EpochRecord: "number, progress, steps, rates, variables, data, order, given, ended, rank, refusal, named, has_more, unsaved, "
-    "fingerprint, thawed, claims, settings, batching",
+    "fingerprint, thawed, claims, settings, batching, clock",
 }
 
 

@@ -198,7 +198,7 @@ def test_a_rank_that_joins_steps_its_own_schedulers_to_the_samples_of_the_group(
     for _ in range(2):
         counter.batches += accumulation
         progress += accumulation
-        cycle.step()
+        rates.step(cycle)
     assert (cycle.total_steps, cycle.last_epoch) == (200 // accumulation, progress // accumulation)
     assert decay.last_epoch == 2
     expected_optimizer, expected, _ = start(40 // accumulation)

@@ -18,9 +18,15 @@ def _find_numbers(training, pattern):
     return [int(found[1]) for line in training.lines if (found := re.search(pattern, line.text))]
 
 
+def _ends_early(process):
+    return any(
+        line.process is process and "rank 0 has ended the training" in line.text for line in process.training.lines
+    )
+
+
 def _list_finishers(job, training):
     done = [(job, rank.number, rank.attempt) for rank in job.ranks if rank.is_done]
-    return [one for one in training.processes if (one.job, one.rank, one.attempt) in done]
+    return [one for one in training.processes if (one.job, one.rank, one.attempt) in done and not _ends_early(one)]
 
 
 def _list_counted(counts):
@@ -44,6 +50,8 @@ def check_one_model(training):
     first = [process for process in finishers if process.rank == 0][-1]
     if training.scenario.is_elastic and training.scenario.counts_own_steps:
         finishers = [first]  # each rank ends at its own time
+    if training.scenario.is_elastic and training.scenario.loop == "steps" and training.has_struck("stall", "freeze"):
+        finishers = [first]  # the others wait only some seconds for the last steps of a rank
     models = {str(process): process.result.model for process in finishers}
     models |= {name: torch.load(first.folder / name) for name in ("model.pt", "common.pt")}
     assert job.newest_copy, "the job has left no model"
@@ -57,7 +65,7 @@ def _find_unit(training):
     """Returns the samples of the batches in which an elastic job counts: those of the rank that has begun it."""
     scenario = training.scenario
     if scenario.batch_sizes == [1]:
-        return 1
+        return scenario.accumulated if scenario.is_elastic and not _counts_lost_batches(training) else 1
     units = _find_numbers(training, r"the group has trained (\d+) batches")[-1] / scenario.epochs
     return min(scenario.batch_sizes, key=lambda size: abs(math.ceil(scenario.batches / size) - units))
 
@@ -73,7 +81,7 @@ def _count_work(training, model):
     if not scenario.is_elastic and scenario.takes_plain_means:
         return round(float(model["counts"].sum(1).min()) * len(scenario.machines) / UNIT)
     if scenario.batch_sizes == [1]:
-        return len(_list_counted(model["counts"]))
+        return len(_list_counted(model["counts"])) // _find_unit(training)
     unit = _find_unit(training)
     samples = sum(len(training.steps[slot].samples) for slot in _list_counted(model["counts"]))
     return (samples + scenario.epochs * (-scenario.batches % unit)) // unit
@@ -91,6 +99,11 @@ def _list_losses(training):
 
 def check_progress(training):
     skipped = 0 if training.scenario.takes_plain_means else sum(_find_numbers(training, r"lacks up to (\d+) batches"))
+    scenario = training.scenario
+    if not scenario.is_elastic:
+        # A checkpoint within a step has its batches as gradients. The last round of an epoch counts for all ranks.
+        skipped += (scenario.accumulated - 1) * len(scenario.machines)
+        skipped += scenario.epochs * (-scenario.batches % (scenario.accumulated * len(scenario.machines)))
     for job in training.jobs:
         for copy in job.copies:
             if _counts_lost_batches(training) and any(time < copy.time for time in _list_losses(training)):
@@ -129,15 +142,24 @@ def check_fixed_batches(training):
     for process in _list_finishers(training.jobs[-1], training):
         result = process.result
         assert result.progress == scenario.total, f"{process} ends at progress {result.progress}"
-        for name, steps in ("optimizer", result.optimizer_steps), ("scheduler", result.scheduler_steps):
-            assert steps * ranks == scenario.total, f"wrong state: the {name} of {process} has made {steps} steps"
+        all_steps = scenario.total // scenario.accumulated
+        own_steps = len(range(process.rank, all_steps, ranks))
+        steps = result.optimizer_steps, result.scheduler_steps
+        expected = own_steps, all_steps if scenario.has_one_clock else own_steps
+        if scenario.batches % (ranks * scenario.accumulated) == 0:
+            assert steps == expected, (
+                f"wrong state: the optimizer and the scheduler of {process} have made {steps} steps"
+            )
     if not scenario.takes_plain_means:
         return
     counts = _list_fixed_counts(scenario, result.model)
     lost, told = int((counts == 0).sum(1).max()), sum(_find_numbers(training, r"lacks up to (\d+) batches"))
-    assert lost <= told, f"lost batches: {lost}, and the log names {told}"
+    begun = (scenario.accumulated - 1) * len(_find_numbers(training, r"lacks up to (\d+) batches"))  # of a lost step
+    assert lost <= told + begun, f"lost batches: {lost}, and the log names {told}"
     assert training.strikes or not told, "lost batches: the log names some without a fault"
     repeated = (counts.sum(1) - scenario.total).round(decimals=1).tolist()
+    if told and scenario.batches % (ranks * scenario.accumulated):  # a rank with fewer batches gets their mean too
+        return
     assert not any(repeated) or repeated in _list_announced_repeats(training), f"repeated batches: {repeated}"
     assert told or torch.equal(counts, counts.round()), f"a batch counts in part: {counts.tolist()}"
 
@@ -165,7 +187,9 @@ def check_elastic_batches(training):
     has_leases = not _counts_lost_batches(training)
     if scenario.loop == "steps":
         missing = 0 if scenario.counts_own_steps else max(scenario.total - len(counted), 0)
-    if not (training.strikes if has_leases else _list_losses(training)):
+    # A rank cannot compute more steps than its script has, for a rank that its link has made idle.
+    may_idle = scenario.has_one_clock and any(machine.bytes_per_s for machine in scenario.machines)
+    if not ((training.strikes or may_idle) if has_leases else _list_losses(training)):
         assert not missing, f"lost batches: {missing} without a fault"
     elif has_leases:
         told = max(_find_numbers(training, r"(\d+) were dropped"), default=0)
@@ -193,7 +217,7 @@ def check_elastic_state(training):
     for process in _list_finishers(training.jobs[-1], training):
         steps = process.result.scheduler_steps
         total = _count_own_batches(process)
-        is_wrong = steps > total or (steps < total and not training.strikes)
+        is_wrong = not training.scenario.has_one_clock and (steps > total or (steps < total and not training.strikes))
         assert _counts_lost_batches(training) or not is_wrong, (
             f"wrong state: the scheduler of {process} has made {steps} of {total} steps"
         )
@@ -211,12 +235,25 @@ def check_elastic_state(training):
         assert restores and "the optimizer" in restores[0], "wrong state: the optimizer begins anew after a stop"
 
 
+def check_clock(training):
+    """Each batch that counts, and the end of each script, has the counter and the schedule of one machine."""
+    for process in _list_finishers(training.jobs[-1], training):
+        end, expected = (process.result.count, process.result.scheduler_steps), training.judges[process.batch_size].end
+        assert end == expected, f"wrong clock: {process} ends at {end}, and one machine at {expected}"
+    scenario = training.scenario
+    if scenario.is_elastic and scenario.is_lossless:
+        for step in (training.steps[slot] for slot in _list_counted(training.jobs[-1].newest_copy.model["counts"])):
+            places = training.judges[step.process.batch_size].places
+            assert (step.epoch, step.place) in places, f"wrong clock: {step.process} trains at {step.place}"
+
+
 def check_all(training):
     """Raises one error with all findings."""
     scenario = training.scenario
     check_success(training)
     applies = {
         check_one_model: True,
+        check_clock: scenario.runs_without_nexus,
         check_fixed_batches: not scenario.is_elastic,
         check_elastic_merges: scenario.is_elastic and scenario.takes_plain_means,
         check_elastic_batches: scenario.is_elastic and scenario.is_lossless,

@@ -9,6 +9,8 @@ SLOTS = 512
 UNIT = 12
 
 LOOPS = ("two lines", "explicit", "framework", "steps", "stream")
+#: Of the loop "steps": methods of the script.
+STYLES = ("reader", "own steps", "counter", "progress")
 #: How often each fault is drawn. faults.py says what it does.
 FAULTS = {
     "kill": 5,
@@ -56,6 +58,8 @@ class Scenario:
     is_elastic: bool
     machines: list[Machine]
     loop: str = "two lines"
+    style: str = "own steps"
+    accumulated: int = 1  # batches in a step
     epochs: int = 2
     batches: int = 24  # of an epoch, if each has one sample
     fragments: int = 2
@@ -77,8 +81,16 @@ class Scenario:
 
     @property
     def counts_own_steps(self):
-        """Whether the loop "steps" is one over ``range(run.steps, N)``. Otherwise it follows ``run.progress``."""
-        return self.loop == "steps" and (not self.is_elastic or self.seed % 4 == 1)
+        return self.loop == "steps" and self.style == "own steps"
+
+    @property
+    def has_one_clock(self):
+        """Whether each rank makes all steps of the script."""
+        return self.loop in ("two lines", "stream", "steps") and not self.counts_own_steps
+
+    @property
+    def runs_without_nexus(self):
+        return self.has_one_clock and not (self.loop == "steps" and self.style == "progress")
 
     @property
     def is_lossless(self):
@@ -157,6 +169,9 @@ def draw(engine, seed):
     scenario.faults = [_draw_fault(chance, scenario) for _ in range(chance.choice([0, 1, 1, 1, 2, 2, 3]))]
     if is_elastic and scenario.loop not in ("steps", "stream") and seed % 3 == 0:
         _draw_batch_sizes(random.Random(f"batches {seed}"), scenario)
+    elif scenario.loop in ("two lines", "stream"):
+        scenario.accumulated = random.Random(f"accumulated {seed}").choice([1, 1, 2, 3])
+    scenario.style = STYLES[seed % len(STYLES)]
     if is_elastic and seed % 10 in (3, 4):
         _draw_unequal_links(random.Random(f"links {seed}"), scenario)
     return scenario

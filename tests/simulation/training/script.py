@@ -1,20 +1,23 @@
 """The program of each rank: one tiny model, in each kind of loop. It uses only the public interface of nexus.torch."""
 
+from types import SimpleNamespace
+
 import torch
 from torch.utils.data import DataLoader, IterableDataset
 
-import nexus.torch
 from training.scenario import SLOTS, UNIT
 
 
 class Counters(torch.nn.Module):
-    def __init__(self, scenario):
+    def __init__(self, scenario, observer):
         super().__init__()
+        self._observer = observer
         self.counts = torch.nn.Parameter(torch.zeros(scenario.fragments, SLOTS))
         self.thawed = torch.nn.Parameter(torch.zeros(SLOTS), requires_grad=False) if scenario.thaws else None
         self.register_buffer("mean", torch.zeros(1))
 
-    def forward(self, slot):
+    def forward(self, epoch, batch, place):
+        slot = self._observer().step(self, epoch, torch.as_tensor(batch).unique().tolist(), place)
         self.mean.add_(slot / SLOTS).div_(2)
         return self.counts[:, slot].sum() + (0 if self.thawed is None else self.thawed[slot])
 
@@ -48,13 +51,30 @@ class Stream(IterableDataset):
         return iter(self._samples)
 
 
-class Script:
-    """observer: an ``Observer`` of training.py, in which the time passes."""
+class Reader:
+    """A script's own reader of data, as in llm.c."""
 
-    def __init__(self, scenario, observer):
+    def __init__(self, length):
+        self._length = length
+        self.position = 0
+
+    def read(self):
+        self.position += 1
+        return divmod(self.position - 1, self._length)
+
+
+#: Stands for nexus.torch in the run on one machine, which is the judge.
+WITHOUT_NEXUS = SimpleNamespace(diloco=lambda *_, **__: SimpleNamespace(merge=lambda: None))
+
+
+class Script:
+    """observer: returns a ``RankProcess`` of training.py, in which the time passes."""
+
+    def __init__(self, scenario, observer, package):
+        self.package = package
         torch.manual_seed(0)
         self.scenario, self.observer = scenario, observer
-        self.model = Counters(scenario)
+        self.model = Counters(scenario, observer)
         self.optimizer = Adder(self.model.parameters())
         self.schedule = Schedule(self.optimizer)
         samples = list(range(scenario.batches))
@@ -65,28 +85,30 @@ class Script:
         else:
             self.loader = DataLoader(samples, observer().batch_size, shuffle=True)
 
-    def train(self, epoch, batch):
+    def train(self, epoch, batch, count=None, ends_step=True):
         if self.scenario.thaws and epoch >= 1:
             self.model.thawed.requires_grad_()
-        self.optimizer.zero_grad(set_to_none=True)
-        samples = torch.as_tensor(batch).unique().tolist()
-        self.model(self.observer().step(self.model, epoch, samples)).backward()
-        self.optimizer.step()
-        self.schedule.step()
+        self.model(epoch, batch, (count, self.schedule.last_epoch)).backward()
+        if ends_step:
+            self.optimizer.step()
+            self.schedule.step()
+            self.optimizer.zero_grad(set_to_none=True)
 
     def two_lines(self):
-        run = nexus.torch.diloco(self.model, self.optimizer, self.loader, **self.scenario.options)
+        run = self.package.diloco(self.model, self.optimizer, self.loader, **self.scenario.options)
+        count = 0
         for epoch in range(self.scenario.epochs):
-            for sample in self.loader:
-                self.train(epoch, sample)
+            for index, batch in enumerate(self.loader):
+                self.train(epoch, batch, count, (index + 1) % self.scenario.accumulated == 0)
+                count += 1
             self.observer().test()
-        return run
+        return run, count
 
     stream = two_lines
 
     def explicit(self):
         state = {"schedule": self.schedule}
-        run = nexus.torch.DiLoCo(self.model, self.optimizer, state=state, **self.scenario.options)
+        run = self.package.DiLoCo(self.model, self.optimizer, state=state, **self.scenario.options)
         batches = run.batches(self.loader)
         with run:
             for epoch in run.epochs(self.scenario.epochs):
@@ -94,10 +116,10 @@ class Script:
                     self.train(epoch, sample)
                     run.step()
                 self.observer().test()
-        return run
+        return run, None
 
     def framework(self):
-        run = nexus.torch.DiLoCo(state={"schedule": self.schedule}, **self.scenario.options)
+        run = self.package.DiLoCo(state={"schedule": self.schedule}, **self.scenario.options)
         epochs = self.scenario.epochs
         where = {"epoch": 0, "batch": 0}
         where.update(run.attach(self.model, self.optimizer, read_loop=where.copy))
@@ -119,22 +141,42 @@ class Script:
             where.update(epoch=where["epoch"] + 1, batch=0)
             self.observer().test()
         run.finish()
-        return run
+        return run, None
 
     def steps(self):
-        run = nexus.torch.diloco(self.model, self.optimizer, **self.scenario.options)
-        if not self.scenario.counts_own_steps:
-            while run.progress < self.scenario.total:
-                self.train(*divmod(run.progress, self.scenario.batches))
-        else:
-            for step in range(run.steps, self.scenario.total // run.world):
-                self.train(*divmod(step * run.world + run.rank, self.scenario.batches))
+        run = self.package.diloco(self.model, self.optimizer, **self.scenario.options)
+        count = getattr(self, self.scenario.style.replace(" ", "_"))(run)
         run.merge()
-        return run
+        return run, count
+
+    def own_steps(self, run):
+        for step in range(run.steps, self.scenario.total // run.world):
+            self.train(*divmod(step * run.world + run.rank, self.scenario.batches))
+
+    def progress(self, run):
+        while run.progress < self.scenario.total:
+            self.train(*divmod(run.progress, self.scenario.batches))
+
+    def counter(self, _):
+        count = 0
+        while count < self.scenario.total:
+            self.train(*divmod(count, self.scenario.batches), count)
+            count += 1
+        return count
+
+    def reader(self, _):
+        reader = Reader(self.scenario.batches)
+        for step in range(self.scenario.total):
+            self.train(*reader.read(), step)
+        return reader.position
+
+    def loop(self):
+        """Returns the run, and the script's own count of its batches if it has one."""
+        return getattr(self, self.scenario.loop.replace(" ", "_"))()
 
     def main(self):
-        run = getattr(self, self.scenario.loop.replace(" ", "_"))()
-        self.observer().end_loop(self, run.progress)
+        run, count = self.loop()
+        self.observer().end_loop(self, run.progress, count)
         if run.rank == 0:
             torch.save(self.model.state_dict(), "model.pt")
             run.save("common.pt")

@@ -18,6 +18,19 @@ from training import world
 from training.kernel import Process, Thread, kernel
 
 UPTIME_S = 1e6
+_SCALER = getattr(torch.amp, "GradScaler", torch.cuda.amp.GradScaler)
+#: What Nexus replaces in PyTorch.
+_PATCHED = {
+    (owner, name): getattr(owner, name)
+    for owner, names in (
+        (torch, ["save"]),
+        (torch.nn.Module, ["__call__", "state_dict"]),
+        (torch.autograd, ["backward", "grad"]),
+        (torch.nn.utils, ["clip_grad_norm_"]),
+        (_SCALER, ["step", "unscale_", "update"]),
+    )
+    for name in names
+}
 
 
 class Lock:
@@ -115,7 +128,7 @@ class PythonProcess(Process):
         self._globals = {
             (os, "environ"): environment,
             (sys, "last_value"): None,
-            (torch, "save"): torch.serialization.save,
+            **_PATCHED,
             (torch.nn.modules.module, "_global_forward_pre_hooks"): OrderedDict(),
         }
         self._generators = torch.get_rng_state(), random.getstate()

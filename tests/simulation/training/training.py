@@ -31,6 +31,7 @@ class Step(NamedTuple):
     epoch: int
     samples: list
     counts: object  # of the model before this step
+    place: tuple  # the script's count of batches, and the steps of its scheduler
 
 
 class Result(NamedTuple):
@@ -40,6 +41,7 @@ class Result(NamedTuple):
     progress: int
     optimizer_steps: int
     scheduler_steps: int
+    count: int | None  # of batches, by the script itself
 
 
 @dataclass
@@ -48,6 +50,29 @@ class Strike:
     process: "RankProcess"
     began: float
     ended: float = math.inf
+
+
+def _load_script():
+    names = {"__name__": "__main__"}
+    exec(_SCRIPT, names)  # noqa: S102 (each process needs its own classes)
+    return names
+
+
+class OneMachine:
+    """Runs the script without Nexus. It has ``places`` as in ``Step``, and ``end`` is the place after the loop."""
+
+    def __init__(self, scenario, batch_size):
+        self.batch_size, self.places = batch_size, []
+        names = _load_script()
+        script = names["Script"](scenario, lambda: self, names["WITHOUT_NEXUS"])
+        self.end = script.loop()[1], script.schedule.last_epoch
+
+    def step(self, model, epoch, samples, place):
+        self.places.append((epoch, place))
+        return 0
+
+    def test(self):
+        pass
 
 
 class RankProcess(PythonProcess):
@@ -91,9 +116,7 @@ class RankProcess(PythonProcess):
     def _run_script(self):
         self._compute(kernel.chance.uniform(0.01, 0.5))
         self._reach("start")
-        names = {"__name__": "__main__"}
-        exec(_SCRIPT, names)  # noqa: S102 (the script imports the modules of this process)
-        names["Script"](self.job.scenario, lambda: self).main()
+        _load_script()["Script"](self.job.scenario, lambda: self, self.modules["nexus.torch"]).main()
 
     def _take_mail(self, kind, body):
         if kind == "task_join":
@@ -155,13 +178,13 @@ class RankProcess(PythonProcess):
         self.work.append((kernel.now, kernel.now + seconds))
         kernel.sleep(seconds)
 
-    def step(self, model, epoch, samples):
+    def step(self, model, epoch, samples, place):
         """Returns the counter of a step: in a fixed job that of its batch, and in an elastic job a new one."""
         scenario, steps = self.job.scenario, self.training.steps
         slot = len(steps) if scenario.is_elastic else epoch * scenario.batches + samples[0]
         assert slot < SLOTS, "the job makes far too many steps"
-        steps.append(Step(kernel.now, self, epoch, samples, model.counts.detach().clone()))
-        self.trace(f"-- counter {slot}: epoch {epoch}, samples {samples}")
+        steps.append(Step(kernel.now, self, epoch, samples, model.counts.detach().clone(), place))
+        self.trace(f"-- counter {slot}: epoch {epoch}, samples {samples}, at {place}")
         self._reach(len(steps))
         self._compute(self.worker.machine.step_s * kernel.chance.uniform(0.9, 1.1))
         return slot
@@ -170,10 +193,10 @@ class RankProcess(PythonProcess):
         self._reach("epoch")
         self._compute(self.job.scenario.test_s)
 
-    def end_loop(self, script, progress):
+    def end_loop(self, script, progress, count):
         model = {name: tensor.clone() for name, tensor in script.model.state_dict().items()}
         steps = script.optimizer.state.get(script.model.counts, {}).get("steps", 0)
-        self.result = Result(model, progress, steps, script.schedule.last_epoch)
+        self.result = Result(model, progress, steps, script.schedule.last_epoch, count)
         self.trace(f"-- has the sum {float(model['counts'].sum())} after its loop, at progress {progress}")
         self._reach("end")
         self._compute(self.job.scenario.test_s)
@@ -193,6 +216,8 @@ class Training:
         self.jobs, self.processes, self.lines, self.steps, self.strikes = [], [], [], [], []
         self.rejections = []  # the times at which a push was too old, or its rank has dropped its change
         self._folder = folder
+        sizes = scenario.batch_sizes if scenario.runs_without_nexus else []
+        self.judges = {size: OneMachine(scenario, size) for size in sizes}  # before Nexus patches PyTorch
 
     def _start_process(self, job, rank):
         self.processes.append(RankProcess(self, job, rank))

@@ -423,6 +423,7 @@ class DiLoCo(Run):
         read_loop: Callable[[], dict[str, Any]] | None = None,
         others: dict[str, torch.nn.Module] | None = None,
         epochs: float = 0,
+        own_total: int = 0,
     ) -> dict[str, Any]:
         """Gives the run of a framework its model and optimizer, and does what the constructor does with a model.
 
@@ -435,6 +436,8 @@ class DiLoCo(Run):
                 ``begin_step``.
             others: Modules that no optimizer trains, such as a reference model, by name. They are saved if they change.
             epochs: The epochs of the whole training, if ``total`` follows from them.
+            own_total: The steps that this rank makes, if the framework and its schedulers count those of all ranks in
+                ``total``. ``read_loop`` must then give that count as "global_step".
 
         Returns:
             An empty dict, except on a restarted rank of a fixed job. That rank gets the saved dict of ``read_loop``,
@@ -455,6 +458,8 @@ class DiLoCo(Run):
         self._require_framework("attach", needs_model=False)
         self._driver.train_state.untrained.other_modules.update(others or {})
         self._driver.record_length(total, epochs)
+        if own_total:
+            self._driver.set_expected_batches(own_total)
         self._driver.attach(models, optimizers, total)
         return self._driver.loop.connect_position(read_loop)
 

@@ -23,7 +23,6 @@ from nexus.torch.core.rank import activity, log
 from nexus.torch.core.state import SavedVariables, TrainState, to_plain
 from nexus.torch.core.state.differences import SCHEDULER_PROGRESS_KEYS
 from nexus.torch.core.state.export import is_processor
-from nexus.torch.core.state.scheduler_length import guess_scheduler_length
 from nexus.torch.core.state.train_state import is_scheduler
 
 #: Moving averages and scalers have a state, but no reference to the optimizer. Their class names identify them.
@@ -88,8 +87,8 @@ def _is_scheduler(candidate: Any) -> bool:
     return not isinstance(candidate, (torch.optim.Optimizer, torch.nn.Module))
 
 
-def _search_heap(optimizers: Sequence[Any], with_scalers_and_averages: bool) -> list[Any]:
-    """Returns the schedulers of the optimizers, and on request also all gradient scalers and moving averages.
+def _search_heap(optimizers: Sequence[Any]) -> list[Any]:
+    """Returns the schedulers of the optimizers, and all gradient scalers and moving averages.
 
     The order is the same after a restart. The search is needed because scripts often make these objects after they
     have called Nexus, and no reference leads from an optimizer to them.
@@ -98,34 +97,12 @@ def _search_heap(optimizers: Sequence[Any], with_scalers_and_averages: bool) -> 
 
     def is_wanted(candidate: Any) -> bool:
         if not _has_state_dict(type(candidate)):  # It is a moving average, whose attributes are its state.
-            return with_scalers_and_averages and isinstance(getattr(candidate, "__dict__", None), dict)
+            return isinstance(getattr(candidate, "__dict__", None), dict)
         if _is_scheduler(candidate):
             return id(_unwrap_optimizer(candidate.optimizer)) in optimizer_ids
-        return with_scalers_and_averages and bool(_SCALER_OR_AVERAGE_NAME.search(type(candidate).__name__))
+        return bool(_SCALER_OR_AVERAGE_NAME.search(type(candidate).__name__))
 
     return sorted(filter(is_wanted, _list_candidates()), key=_make_sort_key)
-
-
-def find_schedulers(optimizers: Sequence[Any]) -> list[Any]:
-    """Returns the learning rate schedulers of the optimizers, whatever their class."""
-    return _search_heap(optimizers, with_scalers_and_averages=False)
-
-
-def warn_of_schedulers(optimizers: Sequence[Any], whole_length: int, divided_length: int) -> None:
-    """Warns of schedulers that seem to be made for ``len(loader)`` as it was before Nexus divided the loader."""
-    if whole_length == divided_length:
-        return
-    for scheduler in find_schedulers(optimizers):
-        steps = guess_scheduler_length(scheduler)
-        if steps >= whole_length:
-            log.warning(
-                "%s was made for %d steps. If it steps after each batch, make it after the call of diloco: then "
-                "len(loader) is %d instead of %d",
-                type(scheduler).__name__,
-                steps,
-                divided_length,
-                whole_length,
-            )
 
 
 class DiscoveredState(TrainState):
@@ -231,11 +208,7 @@ class DiscoveredState(TrainState):
         Returns the objects with a ``state_dict``. Stores the other moving averages, and the tokenizers, in attributes.
         """
         self.processors = self.processors or _find_processors()
-        objects = [
-            candidate
-            for candidate in _search_heap(self.optimizers, with_scalers_and_averages=True)
-            if not _is_among(candidate, self.given)
-        ]
+        objects = [candidate for candidate in _search_heap(self.optimizers) if not _is_among(candidate, self.given)]
         self._averages = [stateful for stateful in objects if not _has_state_dict(type(stateful))]
         return [stateful for stateful in objects if _has_state_dict(type(stateful))]
 

@@ -2,79 +2,40 @@
 
 from __future__ import annotations
 
-import functools
-import inspect
 import os
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import closing, suppress
-from types import CodeType, FrameType
-from typing import Any, NamedTuple, cast
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
+from dataclasses import replace
+from typing import Any, cast
 
 import torch
 
 from nexus.torch.auto import frames
-from nexus.torch.auto.counts import WHILE_ADVICE, RestoredInteger, StepVariableCheck
-from nexus.torch.auto.discovered_state import DiscoveredState, warn_of_schedulers
+from nexus.torch.auto.clock import Clock
+from nexus.torch.auto.counts import find_counters, find_loop_counters
+from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.replay import ReplayGuard
-from nexus.torch.auto.scopes import format_names
+from nexus.torch.auto.rewind import VoidTests
+from nexus.torch.auto.scopes import strip_scope
+from nexus.torch.auto.seeds import EpochSeeds
 from nexus.torch.auto.steps import (
     CAPTURED_STEP_MESSAGE,
     STEPS_OUTSIDE_MAX,
     STEPS_OUTSIDE_MESSAGE,
-    call_after_step,
+    AccelerateEpoch,
     is_capturing,
     replace_iteration,
 )
-from nexus.torch.auto.variables import find_model_copies
-from nexus.torch.core.data import division, loaders
-from nexus.torch.core.model import drop_gradients, shards
-from nexus.torch.core.rank import Refusal, activity, log, replica, task_path
-from nexus.torch.core.state import SavedVariables
+from nexus.torch.auto.variables import Values, find_model_copies
+from nexus.torch.core.model import shards
+from nexus.torch.core.rank import Refusal, log, replica, task_path
+from nexus.torch.core.state import SavedClock, SavedVariables
+from nexus.torch.elastic.clocked import ClockedEpoch
 from nexus.torch.elastic.driver import ElasticDriver, ElasticLoop
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.epochs import GroupEpoch
-from nexus.torch.elastic.rates import GroupLearningRates
 from nexus.torch.explicit import DiLoCo
-
-#: In an epoch with so few steps, any variable may grow by their number by chance.
-_FEW_STEPS = 2
-#: A rank that trains less than this share of the group's batches counts noticeably fewer steps than the group.
-_NEARLY_ALL = 0.9
-
-
-class _LoopSite(NamedTuple):
-    """A line of the script that iterates over the loader, and the modes in which it does so."""
-
-    code: CodeType
-    line: int
-    modes: tuple[bool, ...]  # Whether gradients are enabled, and whether each model is in training mode.
-
-
-class _EpochStartCounts(NamedTuple):
-    """The counts of the script, of its rank and of the group at the beginning of an epoch."""
-
-    variables: dict[str, int]
-    rank_batches: int
-    rank_steps: int
-    group_progress: int
-
-
-@functools.cache
-def intercept_steps(rates: GroupLearningRates, scheduler_class: Any) -> None:
-    """Patches ``step`` of a scheduler class, so that the learning rate follows the batches of all ranks together.
-
-    The class is patched, because a method of the instance would become part of the scheduler's ``state_dict``.
-    """
-    original_step = scheduler_class.step
-
-    @functools.wraps(original_step)
-    def step(scheduler: Any, *arguments: Any, **options: Any) -> Any:
-        if arguments or options or not rates.should_intercept(scheduler):
-            return original_step(scheduler, *arguments, **options)
-        return rates.step(scheduler)
-
-    scheduler_class.step = step
 
 
 class ReplayLoop(ElasticLoop):
@@ -115,10 +76,10 @@ class ReplayLoop(ElasticLoop):
         self._replay.restore_caught_up(variables, [*train_state.found, *train_state.also, *model_copies])
 
 
-class _ElasticScriptLoop(ReplayLoop):
-    """The base of the loops that a script has written itself, in an elastic job. It hooks into ``optimizer.step``.
+class ScriptLoop(ReplayLoop):
+    """The base of the loops that a script has written itself, in an elastic job. It is the listener of their clock.
 
-    In a void batch, which does not count for the group, the optimizers get no gradients.
+    Without an optimizer Nexus cannot keep a skipped step from changing the model, so the script gets only its batches.
     """
 
     is_framework = False
@@ -128,29 +89,48 @@ class _ElasticScriptLoop(ReplayLoop):
         super().__init__(driver)
         self._run = run
         self._train_state = cast(DiscoveredState, driver.train_state)
+        self.has_one_clock = bool(self._train_state.optimizers)
+        self._clock = Clock(self._train_state, self)
+        self._seeds = EpochSeeds(driver.rank, driver.attempt)
+        self._length = 0  # Of the loader, as the script sees it.
         self._skipped_epochs = 0  # By ``run.epochs``.
+        self._has_made_all_steps = True
+        self._steps_without_batch = 0
+        self._integers_at_start: Values = {}  # Of the iteration, while the script catches up.
+        self._total = 0.0
+
+    def join(self) -> None:
+        super().join()
+        self._void_tests = VoidTests(self._replay.variables, self._clock.skipper)
 
     def start(self) -> None:
         """Hooks into the steps of all optimizers."""
-        for optimizer in self._train_state.optimizers:
-            is_last = optimizer is self._train_state.optimizers[-1]
-            call_after_step(
-                optimizer,
-                functools.partial(self._after_step, is_last),
-                before=functools.partial(self._before_step, optimizer),
-            )
+        self._clock.watch_steps()
+        if self.has_one_clock:
+            self._clock.skipper.install()
 
     def finish(self) -> None:
         """Does nothing: unlike a framework, a script cannot skip to the end of the training."""
 
-    def on_scheduler_found(self, scheduler: Any) -> None:
-        """Takes over the steps of a scheduler, which follows the progress of the group from here on."""
-        if hasattr(scheduler, "step"):
-            intercept_steps(self._driver.rates, cast(Any, type(scheduler)))
+    @property
+    def is_skipping(self) -> bool:
+        return self._clock.is_skipping
+
+    def read_steps(self) -> int:
+        return self._clock.steps if self.has_one_clock else self._driver.steps
 
     def read_progress(self) -> int:
-        """Returns ``run.progress``: the batches of all ranks, or on a late rank, those of the repeated epochs."""
-        return self._driver.script_progress
+        return self._clock.batches if self.has_one_clock else self._driver.script_progress
+
+    def estimate_total(self) -> float:
+        return self._total
+
+    def may_save(self, path: str | os.PathLike[str]) -> bool:
+        self.on_merge_requested_by_save()
+        return super().may_save(path)
+
+    def on_merge_requested_by_save(self) -> None:
+        """Is called before ``run.save``."""
 
     def skip_epochs(self, count: int) -> int | None:
         if not self._driver.is_catching_up or self.count_epochs() > self._skipped_epochs:
@@ -158,60 +138,170 @@ class _ElasticScriptLoop(ReplayLoop):
         record = self._driver.enter_timeline().newest_record
         skipped = min(record.number - self._skipped_epochs, count) if record else 0
         self._skipped_epochs += skipped
+        self._has_made_all_steps &= not skipped
         return skipped
 
-    def count_step(self) -> None:
-        """Counts an update that the script has made without an optimizer object, and reports with ``run.step()``."""
-        self._before_step(optimizer=None)
-        self._after_step(is_last=True)
+    # ---- catching up ----
+
+    def _begin_iteration(self) -> None:
+        self._clock.begin_iteration()
+        self._steps_without_batch = 0
+        if self._driver.is_catching_up:
+            self._replay.rewind.begin_epoch()
+            variables = self._replay.variables.read()
+            self._integers_at_start = {key: value for key, value in variables.items() if type(value) is int}
+
+    def _is_comparable(self, record: EpochRecord) -> bool:
+        """Returns whether the counters and the schedulers of a record fit the steps of this script."""
+        return not self.has_one_clock or bool(record.clock and record.clock.length == self._length)
+
+    def _needs_all_steps(self) -> bool:
+        """Returns whether a late script must skip through a finished epoch, because no record can set its counts."""
+        record = self._driver.newest_record
+        if not (record and self.has_one_clock):
+            return False
+        if not (record.clock and self._is_comparable(record) and frames.is_in_for()):
+            return True
+        return bool(
+            record.variables and find_loop_counters(record.variables, [record.clock.steps, record.clock.batches])
+        )
 
     def _end_replayed_epoch(self, record: EpochRecord) -> None:
         """Keeps a late script from stopping early or losing its best model, after an epoch that others had finished."""
         self._replay.end_replayed_epoch(record.variables, record.number)
 
-    def _prepare_step(self) -> None:
-        """Runs before each step. A subclass joins the group's epoch here, because a step shows that the loop trains."""
+    def _fit_variables(self, record: EpochRecord, saved: SavedVariables, ratio: float) -> SavedVariables:
+        """Returns the variables of a record, with the counts that this script must have at its present place."""
+        present, numbers = self._replay.variables.read(), dict(saved.numbers)
+        integers = {key for key, value in numbers.items() if type(value) is int and type(present.get(key)) is int}
+        if self._has_made_all_steps and not self._is_comparable(record):
+            epochs = record.number + 1
+            counters = {key for key in integers if abs(numbers[key] - saved.first.get(key, 0)) > epochs}
+            numbers.update({key: present[key] for key in counters})
+            return replace(saved, numbers=numbers)
+        if record.clock:
+            for key in find_counters(saved, [record.clock.steps, record.clock.batches]):
+                numbers[key] += round((numbers[key] - saved.first.get(key, 0)) * (ratio - 1))
+        if self._clock.pending and not (record.clock and record.clock.position):  # The record is from before this step.
+            loop_variables = frames.find_loop_variables()
+            for key in integers:
+                growth = present[key] - self._integers_at_start.get(key, 0)
+                numbers[key] = present[key] if strip_scope(key) in loop_variables else numbers[key] + growth
+        return replace(saved, numbers=numbers)
+
+    def on_caught_up(self, record: EpochRecord | None) -> None:
+        """Gives a late script the variables, the schedulers and the counts of a record."""
+        if not (record and self.has_one_clock):
+            super().on_caught_up(record)
+            return
+        self._void_tests.end()
+        ratio = self._length / record.clock.length if record.clock and record.clock.length and self._length else 1
+        variables = record.variables and self._fit_variables(record, record.variables, ratio)
+        super().on_caught_up(replace(record, variables=variables))
+        has_own_steps = self._has_made_all_steps and not self._is_comparable(record)
+        self._driver.load_rates(record, ratio, has_own_steps)
+        if record.clock and not has_own_steps:
+            self._clock.restore(record.clock, ratio)
+        elif not has_own_steps:
+            self._clock.restore(
+                SavedClock(record.number * self._length // self._clock.block, record.number * self._length)
+            )
+        self.is_behind = True
+        self._replay.files.protect()
+        self._replay.files.track_writes()
+        self._void_tests.begin()
+
+    def _arrive(self) -> None:
+        """Records that a late script is where the group is, so that its tests and its files count from now on."""
+        if self.is_behind:
+            self.is_behind = False
+            self._void_tests.end()
+            self._replay.files.release()
+
+    # ---- steps ----
+
+    def count_step(self) -> None:
+        """Counts an update that the script has made without an optimizer object, and reports with ``run.step()``."""
+        self.after_step(is_last=True, is_computed=self.before_step(optimizer=None, is_computed=True))
+
+    def _prepare_step(self, is_computed: bool) -> bool:
+        """Returns whether the step is still computed. A subclass joins the group's epoch at the first step."""
         raise NotImplementedError
 
-    def _before_step(self, optimizer: Any) -> None:
-        """Runs before each ``optimizer.step``, and announces the step to the run.
+    def _find_position(self) -> float:
+        """Returns the place of the present step in the training, as ranks with other batches count it too."""
+        return (self._clock.batches + self._clock.pending) / (self._length or 1)
 
-        It drops the gradients of a void batch, such as one of an epoch that is already
-        finished. It lowers the learning rate if the optimizer is warming up.
+    def _find_group_position(self) -> float:
+        return self._find_position()
+
+    def _is_past_rank_0(self) -> bool:
+        """Returns whether this rank would change the model, if rank 0 had ended the training."""
+        return False
+
+    def _follow_rank_0(self, is_computed: bool) -> None:
+        driver, rates = self._driver, self._clock.rates
+        rates.record(self._find_position())
+        if driver.is_catching_up or self.is_behind:
+            return
+        rank_0 = driver.follow_rank_0(rates.position, rates.rate)
+        if not driver.rank:
+            return
+        rates.follow(rank_0.position, rank_0.rate)
+        if rank_0.has_ended and is_computed and self._is_past_rank_0():
+            driver.end_with_rank_0()
+
+    def before_step(self, optimizer: Any, is_computed: bool) -> bool:
+        """Runs before each ``optimizer.step``, and announces a computed one to the run.
+
+        It lowers the learning rate if the optimizer is new, or if the script is ahead of the group in its warm-up.
 
         Raises:
             Refusal: If the step is captured in a CUDA graph, or if the loop does not use the loader that Nexus has got.
         """
-        driver = self._driver
+        driver, rates = self._driver, self._clock.rates
         if driver.is_finished:
-            return
+            return True
         if is_capturing():
             raise Refusal(CAPTURED_STEP_MESSAGE)
         driver.raise_postponed_error()
         driver.revision.complete_recording()
-        if optimizer is None or optimizer is self._train_state.optimizers[-1]:
-            self._train_state.early_batch.step()  # Before a late rank gets the variables of another one.
-        self._prepare_step()
+        is_computed = self._prepare_step(is_computed)
+        if self.has_one_clock:
+            self._follow_rank_0(is_computed)
+        if not is_computed:
+            return False
         self._run.begin_step()
         if driver.counter.steps_without_batch > STEPS_OUTSIDE_MAX * max(len(self._train_state.optimizers), 1):
             raise Refusal(STEPS_OUTSIDE_MESSAGE)
-        if driver.counter.is_void:
-            # Accelerate's scaler steps later, and must have seen gradients by then.
-            if getattr(optimizer, "scaler", None):
-                with suppress(RuntimeError):  # The scaler has already seen the gradients.
-                    optimizer.scaler.unscale_(optimizer.optimizer)
-            drop_gradients(self._train_state.optimizers)
-        driver.rates.lower_for_warm_up(optimizer)
+        if driver.counter.is_void and optimizer is not None:
+            return False
+        share = rates.find(self._find_group_position()) / rates.rate if rates.rate > 0 else 1
+        driver.rates.lower_for_warm_up(optimizer, share, self._total)
+        return True
 
-    def _after_step(self, is_last: bool) -> None:
+    def after_step(self, is_last: bool, is_computed: bool) -> None:
         """Runs after each ``optimizer.step``: undoes the lowering of the learning rate, and counts the step."""
-        if self._driver.is_finished:
+        driver, clock = self._driver, self._clock
+        if driver.is_finished:
             return
-        self._driver.rates.restore_after_step(has_stepped=True)
-        self._driver.step(is_last)
+        if is_last:
+            self._void_tests.after_step()
+        if not is_computed:
+            return
+        driver.rates.restore_after_step(has_stepped=True)
+        driver.counter.hold_back(clock.unused_batches)
+        driver.step(is_last)
+        if self.has_one_clock and self._train_state.has_searched:
+            self._total = clock.estimate_total(self.count_epochs() + 1) * self._batches_per_position or self._total
+
+    @property
+    def _batches_per_position(self) -> float:
+        """Processes among which the script has divided its batches train several at each position."""
+        return 1
 
 
-class ElasticLoaderLoop(_ElasticScriptLoop):
+class ElasticLoaderLoop(ScriptLoop):
     """A script's own loop over a loader with a sampler, in an elastic job. The rank trains the batches that it leases.
 
     A script may also test with that loader, or look at a batch. So an iteration begins as a *preview*, which gives all
@@ -222,72 +312,111 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
     def __init__(self, loader: Any, run: DiLoCo, driver: ElasticDriver):
         """Takes over the loader's iteration, so that it gives the batches that are leased to this rank."""
         super().__init__(run, driver)
-        whole_length = len(loader)
+        self._length = len(loader)
         batches = driver.prepare_batches(loader)
         assert batches is not None
-        warn_of_schedulers(driver.train_state.optimizers, whole_length, len(loader))
         self._batches = batches
-        self._has_warned_of_step_variable = False
-        self._training_sites: set[_LoopSite | None] = set()  # The loops of the script that have trained.
+        self._training_sites: set[object] = set()  # The loops of the script that have trained.
         self._latest_epoch: GroupEpoch | None = None
-        self._on_step: Callable[[], None] | None = None  # Turns the present preview into an epoch.
-        self._step_variable_check: StepVariableCheck | None = None
-        replace_iteration(loader, lambda _: self._iterate())
+        self._on_step: Callable[[bool], None] | None = None  # Turns the present preview into an epoch.
+        self._is_end_deferred = False  # The loop has ended with gradients, which a step behind it may use.
+        self._steps_behind_loop = False
+        self._group_position = 0  # In the epoch that a late script has joined.
+        replace_iteration(loader, self._iterate, self._length if self.has_one_clock else 0)
+
+    @property
+    def _batches_per_position(self) -> float:
+        return len(self._batches) / self._length
+
+    def read_progress(self) -> int:
+        return round(super().read_progress() * (self._batches_per_position if self.has_one_clock else 1))
 
     def on_caught_up(self, record: EpochRecord | None) -> None:
-        """Lets a late script train normally, and begins to check that its loop keeps the restored step counters."""
-        if record and record.variables:
-            self._step_variable_check = StepVariableCheck(
-                self._replay.variables.read(),
-                record.variables,
-                totals=[record.steps],
-                checks=len(self._train_state.optimizers) + 2,  # Reaches into the next iteration of the loop.
-                advice=WHILE_ADVICE,
-            )
         super().on_caught_up(record)
         if record:  # The next checkpoint must not have the variables of the replay.
             self._replay.read_changed(record.number)
 
     def count_epochs(self) -> int:
-        return self._latest_epoch.number + 1 if self._latest_epoch else self._skipped_epochs
+        return max(self._latest_epoch.number + 1, 0) if self._latest_epoch else self._skipped_epochs
 
-    def _prepare_step(self) -> None:
-        """Checks the script's restored step counters. At a loop's first step, joins the epoch of the other ranks."""
-        if self._step_variable_check:
-            self._step_variable_check.check(self._replay.variables.read)
-        on_step = self._on_step
-        self._on_step = None
+    def _find_position(self) -> float:
+        epoch = self._latest_epoch
+        return max(epoch.number, 0) + epoch.position / epoch.length if isinstance(epoch, ClockedEpoch) else 0
+
+    def _find_group_position(self) -> float:
+        epoch = self._latest_epoch
+        return epoch.number + (epoch.group_position + 1) / epoch.length if isinstance(epoch, ClockedEpoch) else 0
+
+    def _is_past_rank_0(self) -> bool:
+        return self._latest_epoch is not None and self._latest_epoch.is_open_at_coordinator()
+
+    def _prepare_step(self, is_computed: bool) -> bool:
+        """At a loop's first step, joins the epoch of the other ranks."""
+        on_step, self._on_step = self._on_step, None
         if on_step:
-            on_step()
+            on_step(is_computed)
+        epoch = self._latest_epoch
+        if not isinstance(epoch, ClockedEpoch):
+            return is_computed
+        is_behind_loop = self._is_end_deferred or epoch.is_closed
+        self._steps_behind_loop |= is_behind_loop
+        self._steps_without_batch += is_behind_loop
+        if self._steps_without_batch > STEPS_OUTSIDE_MAX * len(self._train_state.optimizers):
+            raise Refusal(STEPS_OUTSIDE_MESSAGE)
+        return is_computed and not (epoch.is_merged or self._driver.is_catching_up)
 
-    def _find_loop_site(self) -> _LoopSite | None:
-        """Returns the line of the script that iterates over the loader. The loader's generator must call this directly.
+    def after_step(self, is_last: bool, is_computed: bool) -> None:
+        """The last step of an epoch is followed by its merge, because the script may save the model there."""
+        super().after_step(is_last, is_computed)
+        epoch, clock = self._latest_epoch, self._clock
+        if not isinstance(epoch, ClockedEpoch) or self._driver.is_finished or epoch.is_closed:
+            return
+        if is_computed and is_last and not self._driver.counter.has_batch:
+            self._driver.end_batch()
+        if self._is_end_deferred and is_last and clock.has_used_all:
+            self._end_deferred()
+        elif epoch.position >= epoch.length and clock.is_batch_over:
+            epoch.merge()
 
-        The result includes the training modes, because the same line may both train and test.
-        """
-        frame: FrameType | None = sys._getframe(1)
-        while frame and frame.f_code.co_flags & inspect.CO_GENERATOR:
-            frame = frame.f_back
-        modes = (torch.is_grad_enabled(), *(model.training for model in self._train_state.models))
-        return _LoopSite(frame.f_code, frame.f_lineno, modes) if frame else None
+    def _end_deferred(self) -> None:
+        if self._is_end_deferred:
+            self._is_end_deferred, self._clock.skipper.on_look = False, None
+            self._end_epoch()
 
-    def _begin_epoch(self, variables: SavedVariables) -> tuple[GroupEpoch, bool]:
+    on_merge_requested = on_merge_requested_by_save = end_script = finish = _end_deferred
+
+    def _end_epoch(self) -> None:
+        assert self._latest_epoch
+        self._arrive()
+        self._latest_epoch.end()
+        self._replay.end_epoch()
+
+    def _begin_epoch(self, variables: SavedVariables, start: SavedClock, previewed: int) -> tuple[GroupEpoch, bool]:
         """Joins the next epoch that the ranks train together. A rank that is new first gets their weights.
 
         Returns:
             The epoch, and whether entering it has changed the model or the order of the data.
         """
+        driver = self._driver
         if self._latest_epoch:
             self._latest_epoch.end()  # The epoch is still open if the script has kept its iterator.
-        self._driver.stop_signal.install()
-        has_model_changed, record, newest_epoch = self._driver.enter_timeline()
-        if self._latest_epoch:
-            number = self._latest_epoch.number + 1
+        driver.stop_signal.install()
+        has_model_changed, record, newest_epoch = driver.enter_timeline()
+        number = self._latest_epoch.number + 1 if self._latest_epoch else self._find_first_epoch(record, newest_epoch)
+        epoch: GroupEpoch
+        if self.has_one_clock:
+            block = self._clock.open_block if previewed else self._clock.block
+            epoch = driver.make_clocked_epoch(
+                self._batches, number, variables, self._end_replayed_epoch, self._clock, start, block
+            )
+            epoch.position = previewed
+            self._seeds.enter(number)
         else:
-            number = self._find_first_epoch(record, newest_epoch)
-        epoch = self._driver.make_epoch(self._batches, number, variables, self._end_replayed_epoch)
+            epoch = driver.make_epoch(self._batches, number, variables, self._end_replayed_epoch)
         self._latest_epoch = epoch
         has_changed = epoch.open() or has_model_changed
+        if isinstance(epoch, ClockedEpoch):
+            self._group_position = epoch.group_position
         return epoch, has_changed
 
     def _find_first_epoch(self, record: EpochRecord | None, newest_epoch: int) -> int:
@@ -299,6 +428,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         if record and record.variables:
             skipped = self._replay.variables.count_skipped_epochs(record.variables, record.number)
         skipped = self._skipped_epochs or skipped
+        self._has_made_all_steps &= not skipped
         if newest_epoch < skipped:
             log.warning(
                 "the script of rank %d skips %d epochs, but the group has trained only %d, so the model lacks the "
@@ -309,73 +439,85 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
             )
         return min(skipped, newest_epoch)
 
-    def _warn_of_step_variable(self, start: _EpochStartCounts) -> None:
-        """Warns once, after an epoch, if a variable of the script counts only this rank's part of the group's steps."""
-        driver = self._driver
-        present = self._replay.variables.read_step_counts()
-        batches = driver.counter.batches - start.rank_batches
-        steps = driver.steps - start.rank_steps
-        group_batches = driver.progress - start.group_progress
-        names = format_names(
-            key for key, before in start.variables.items() if present.get(key, before) - before in (batches, steps)
-        )
-        if not names or self._has_warned_of_step_variable:
+    def _take_turns(self, loader: Any, epoch: GroupEpoch) -> Generator[Any, None, None]:
+        """Yields the batches of the script's loop: the leased ones, and between them those to skip."""
+        clock = self._clock
+        if not isinstance(epoch, ClockedEpoch):
+            with closing(epoch.iterate_batches()) as leased:
+                yield from (batch for (batch,) in leased)
             return
-        if steps > _FEW_STEPS and batches * replica.size < _NEARLY_ALL * group_batches:
-            self._has_warned_of_step_variable = True
-            log.info(  # Most scripts only print that count.
-                "the script counts only the steps of rank %d in %s, but len(loader) counts those of all ranks. If a "
-                "schedule or a limit depends on that count, use run.progress",
-                driver.rank,
-                ", ".join(f"`{name}`" for name in names),
-            )
+        accelerate = AccelerateEpoch(loader)
+        is_short = self._driver.is_catching_up and not self._needs_all_steps()
+        updates = clock.updates - (epoch.position > 0)
+        try:
+            with closing(epoch.iterate()) as turns:
+                for leased_batches in turns:
+                    if is_short and clock.updates > updates:  # Scripts use the variables of their loop after the loop.
+                        self._has_made_all_steps = False
+                        record = self._driver.newest_record
+                        room = record.clock.batches - clock.batches - 1 if record and record.clock else 0
+                        clock.pass_over(min(epoch.length - epoch.position + 1, room))
+                        return
+                    if leased_batches or epoch.position >= self._group_position:
+                        self._arrive()
+                    accelerate.mark(epoch.position >= epoch.length)
+                    yield clock.give(leased_batches.pop()) if leased_batches else clock.repeat()
+                    clock.end_batch()
+        finally:
+            accelerate.end()
 
-    def _iterate(self) -> Iterator[Any]:
-        """Implements ``iter(loader)``: yields all batches until the loop makes a step, then those leased to this rank.
+    def _iterate(self, loader: Any) -> Iterator[Any]:
+        """Implements ``iter(loader)``: yields all batches until the loop makes a step, then those of the epoch.
 
-        A lease assigns batches to one rank, so that no other rank trains them. An iteration without a step, such as a
-        test, gets all the data, and is no training epoch. The calls that look at stack frames must stay in this
-        generator.
+        An iteration without a step, such as a test, gets all the data, and is no training epoch. The calls that look
+        at stack frames must stay in this generator.
         """
-        driver = self._driver
-        site = self._find_loop_site()
+        driver, clock = self._driver, self._clock
+        site = frames.find_loop_site(), torch.is_grad_enabled(), *(model.training for model in self._train_state.models)
         driver.raise_postponed_error()
+        self._end_deferred()
         driver.on_loop_start()
         if not self._latest_epoch:
             self._replay.variables.record_initial()
-        if driver.is_catching_up:
-            self._replay.rewind.begin_epoch()
+        is_known = site in self._training_sites and not driver.is_finished
+        # A look at the data from within an epoch must not end the turn of that epoch's batch.
+        is_outside = driver.is_finished or bool(self._latest_epoch and not self._latest_epoch.is_closed)
+        has_clock = is_known or not is_outside
+        if has_clock:
+            self._begin_iteration()
         variables = self._replay.read_changed(None if driver.is_catching_up else self.count_epochs())
-        start_counts = _EpochStartCounts(
-            self._replay.variables.read_step_counts(), driver.counter.batches, driver.steps, driver.progress
-        )
+        start = clock.describe(0, self._length)
         previewed_batches = 0
         epoch: GroupEpoch | None = None  # Set once this iteration is known to train.
+        is_exhausted = False
         is_finalizing = sys.is_finalizing  # A script may keep its iterator until the modules are gone.
 
-        def turn_preview_into_epoch() -> None:
+        def turn_preview_into_epoch(is_computed: bool) -> None:
             """Joins the ranks' epoch at the loop's first step, and tries to count the batches so far as trained."""
             nonlocal epoch
             self._training_sites.add(site)
-            epoch, has_changed = self._begin_epoch(variables)
-            epoch.count_unleased_step(previewed_batches, not has_changed)
+            epoch, has_changed = self._begin_epoch(variables, start, previewed_batches)
+            epoch.count_unleased_step(previewed_batches, is_computed and not has_changed)
 
         try:
-            if site in self._training_sites and not driver.is_finished:
-                epoch, _ = self._begin_epoch(variables)
+            if is_known:
+                epoch, _ = self._begin_epoch(variables, start, previewed=0)
             else:
                 with closing(driver.preview(self._batches, self.count_epochs())) as steps:
                     for (batch,) in steps:
                         self._on_step = turn_preview_into_epoch
                         previewed_batches += 1
-                        yield batch
+                        yield clock.give(batch) if has_clock and self.has_one_clock else batch
+                        if has_clock:
+                            clock.end_batch()
                         if epoch:
-                            driver.end_batch()
                             break
-            if not epoch:
-                return
-            with closing(epoch.iterate_batches()) as leased:
-                for (batch,) in leased:
+                if not epoch:
+                    return
+                if not (isinstance(epoch, ClockedEpoch) and epoch.is_merged):
+                    driver.end_batch()
+            with closing(self._take_turns(loader, epoch)) as batches:
+                for batch in batches:
                     self._on_step = None
                     yield batch
                     if epoch.is_closed:
@@ -383,166 +525,31 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
                             "the script trains with two iterators of the loader at the same time, but with "
                             "gang.elastic each one is an epoch of the group: make a second loader for one of them"
                         )
-            self._warn_of_step_variable(start_counts)
-            self._replay.end_epoch()
+            is_exhausted = True
+            # One process may test or save alone, and then cannot merge. So several wait only for a step that is sure.
+            may_defer = replica.size == 1 or self._steps_behind_loop or clock.look_ahead
+            if isinstance(epoch, ClockedEpoch) and epoch.has_open_work and may_defer and not driver.is_catching_up:
+                self._arrive()
+                self._is_end_deferred = True
+                clock.skipper.on_look = self._end_deferred if replica.size == 1 else None
+            else:
+                self._end_epoch()
         except GeneratorExit:
             if epoch and not is_finalizing() and frames.left_on_purpose():
-                driver.leave_epoch(epoch.end)
+                driver.leave_epoch(self._end_epoch if epoch is self._latest_epoch else epoch.end)
             raise
         finally:
             if self._on_step is turn_preview_into_epoch:
                 self._on_step = None
-            if not is_finalizing() and (not self._latest_epoch or self._latest_epoch.is_closed):
-                self._batches.end_epoch()
+            if not is_finalizing():
+                self._end_iteration(epoch, has_clock, is_exhausted)
 
-
-class UnleasedLoop(_ElasticScriptLoop):
-    """A script's own loop over a stream or without a loader, in an elastic job.
-
-    Its batches have no leases: see elastic/unleased.py.
-    """
-
-    has_leases = False
-
-    def __init__(self, loader: Any, run: DiLoCo, driver: ElasticDriver):
-        """Hooks into the iteration of a loader whose batches cannot be leased, such as a stream, if there is one."""
-        super().__init__(run, driver)
-        self._has_loader = loader is not None
-        self._stream = driver.describe_stream(loader)
-        # A loop without a loader may wrongly begin at step 0, unless it has got its position from ``run.steps``.
-        self._may_begin_anew = loader is None
-        self._raised_integers: dict[str, RestoredInteger] = {}  # The variables that joining the group has raised.
-        self._joined_at_step = 0
-        if loader is not None:
-            division.require_all_data(loader, driver.rank, driver.world)
-            replace_iteration(loader, functools.partial(self._iterate, type(loader).__iter__))
-
-    def join(self) -> None:
-        """Guards a late script's files, records its settings, and makes the object that follows the ranks' epochs."""
-        super().join()
-        self._driver.revision.record_settings()
-        self._epochs = self._driver.make_unleased_epochs(
-            self._stream, self._replay.read_changed, self._end_replayed_epoch
-        )
-
-    def read_progress(self) -> int:
-        """Returns ``run.progress``. If the script asks before its first step, its schedulers follow that count too."""
-        self._epochs.follow_progress()
-        self.read_steps()  # Enters the group if necessary.
-        return super().read_progress()
-
-    def skip_epochs(self, count: int) -> int | None:
-        skipped = super().skip_epochs(count) if self._has_loader else None
-        self._epochs.number += skipped or 0
-        return skipped
-
-    def count_epochs(self) -> int:
-        return self._epochs.number
-
-    def read_steps(self) -> int:
-        """Returns ``run.steps``. A loop without a loader begins at that step, so its first call enters the group."""
-        if not self._has_loader and not self._driver.has_entered:
-            self._replay.variables.record_initial()
-            self._may_begin_anew = False
-            self._epochs.enter()
-            # If the group has no position yet, the rank gets its position only with its first step.
-            self._may_begin_anew = self._joined_at_step == 0
-        return self._driver.steps
-
-    def on_caught_up(self, record: EpochRecord | None) -> None:
-        """Lets a late script train normally. Unless it has read ``run.steps``, watches for a loop that starts at 0."""
-        before = self._replay.variables.read() if self._may_begin_anew else {}
-        super().on_caught_up(record)
-        if not record:
-            return
-        self._joined_at_step = record.steps
-        if record.steps and self._may_begin_anew:
-            numbers = record.variables.numbers if record.variables else {}
-            self._raised_integers = {
-                key: RestoredInteger(before[key], value)
-                for key, value in numbers.items()
-                if type(value) is int and type(before.get(key)) is int and value > before[key]
-            }
-            if not numbers:
-                self._warn_of_loop_beginning_anew()
-
-    def on_merge_requested(self) -> None:
-        """Publishes the step count of a loop without a loader at ``run.merge()``, because the loop may have ended."""
-        if not self._has_loader:
-            self._epochs.publish_position()
-
-    def _check_step_variables(self) -> None:
-        """Warns if the script's loop has begun anew, although the rank has joined the group at a later step.
-
-        A for loop gives its variable the next value of its range, whatever Nexus has set the variable to. The loop has
-        begun anew if it needs about as long as the whole training so far to reach the restored value. An inner loop
-        reaches that value soon.
-        """
-        steps_since_join = self._driver.steps - self._joined_at_step
-        present = self._replay.variables.read()
-        for key, (before, restored) in list(self._raised_integers.items()):
-            value = present.get(key)
-            if value != restored or steps_since_join > self._joined_at_step:
-                del self._raised_integers[key]
-                if type(value) is not int or not before < value < restored:
-                    continue
-                # At its present speed, the variable needs at least half of the group's steps to get there.
-                if 2 * (steps_since_join + 1) * (restored - before) >= self._joined_at_step * (value - before):
-                    self._warn_of_loop_beginning_anew()
-                    return
-
-    def _warn_of_loop_beginning_anew(self) -> None:
-        """Warns that the loop of a late rank does not begin at ``run.steps``, and ends the checks for that."""
-        self._raised_integers = {}
-        log.warning(
-            "rank %d joins at step %d, but its loop begins anew: begin it at run.steps",
-            self._run.rank,
-            self._joined_at_step,
-        )
-
-    def _prepare_step(self) -> None:
-        """Joins the group's epoch at the first step of an iteration. At later steps, checks the restored variables."""
-        if not self._has_loader and not self._driver.has_entered:
-            self._replay.variables.record_initial(is_in_step=True)
-        if not self._epochs.is_in_epoch:
-            self._driver.stop_signal.install()
-        elif self._raised_integers:
-            self._check_step_variables()
-        self._epochs.before_step(self._has_loader)
-
-    def _after_step(self, is_last: bool) -> None:
-        """Counts a step. Without a loader, the step of the last optimizer also ends the batch."""
-        super()._after_step(is_last)
-        if is_last and not self._has_loader and not self._driver.is_finished:
-            self._driver.end_batch()
-
-    def _iterate(self, original_iter: Callable[[Any], Iterator[Any]], stream: Any) -> Iterator[Any]:
-        """Implements ``iter(loader)`` for a stream: yields its batches as an epoch of the group.
-
-        After the training, and for a test within an epoch, it yields the stream as it is.
-        """
-        driver = self._driver
-        epochs = self._epochs
-        driver.raise_postponed_error()
-        driver.on_loop_start()
-        if driver.is_finished or (epochs.is_in_epoch and not torch.is_grad_enabled()):
-            yield from original_iter(stream)
-            return
-        epochs.end_epoch()
-        if not epochs.has_begun:
-            self._replay.variables.record_initial()
-        if driver.is_catching_up:
-            self._replay.rewind.begin_epoch()
-        if hasattr(stream, "iteration"):
-            # Accelerate passes this number on to data that shuffles itself. Each rank and attempt gets its own order.
-            stream.set_epoch(hash((epochs.number, driver.rank, driver.attempt)) % 2**31)
-        activity.begin_steps()
-        is_finalizing = sys.is_finalizing  # A script may keep its iterator until the modules are gone.
-        try:
-            yield from epochs.iterate_batches(original_iter(stream), loaders.find_length(stream))
-        except GeneratorExit:
-            if not is_finalizing() and frames.left_on_purpose():
-                driver.leave_epoch(epochs.end_epoch)
-            raise
-        activity.end_steps()
-        epochs.end_epoch()
+    def _end_iteration(self, epoch: GroupEpoch | None, has_clock: bool, is_exhausted: bool) -> None:
+        if epoch is self._latest_epoch if epoch else has_clock:
+            self._clock.end_iteration(epoch is not None, is_exhausted)
+            if not epoch:
+                self._clock.skipper.forget_gradients()
+            elif self.has_one_clock:
+                self._seeds.leave(epoch.number)
+        if not self._latest_epoch or self._latest_epoch.is_closed:
+            self._batches.end_epoch()

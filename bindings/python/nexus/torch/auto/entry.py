@@ -12,7 +12,7 @@ from torch.utils.data import DataLoader
 from nexus.errors import Invalid
 from nexus.group import in_job
 from nexus.torch import trainers
-from nexus.torch.auto import accelerator, elastic_loops, fixed_loops
+from nexus.torch.auto import accelerator, elastic_loops, elastic_steps, fixed_loops, fixed_steps
 from nexus.torch.auto.alone import StandaloneLoop, StandaloneTrainerLoop
 from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.core.data import can_divide
@@ -40,23 +40,26 @@ def diloco(
 
         nexus.torch.diloco(model, optimizer, loader)
 
-    Call it after the optimizer is made, and before a scheduler that needs ``len(loader)``. With Accelerate, call it
-    after ``accelerator.prepare``. A ``Trainer`` of Hugging Face or Lightning is the only argument:
+    Call it after the optimizer is made. With Accelerate, call it after ``accelerator.prepare``.
+    A ``Trainer`` of Hugging Face or Lightning is the only argument:
 
         nexus.torch.diloco(trainer)
 
-    Each rank trains on its share of the loader's data. After some steps, and at the end of each epoch, the
-    ranks exchange what they have learned: DiLoCo (Douillard et al. 2023). So slow networks suffice. A rank
-    that fails is restarted, and continues where it was, without code for it. Outside a job nothing changes.
+    A job trains the steps and the samples that the script trains on one machine. Each rank runs every step of the loop.
+    One rank computes a step, and the others skip it: they get their last batch and its results again.
+
+    After some steps, and at the end of each epoch, the ranks exchange what they have learned: DiLoCo (Douillard et al.
+    2023). So slow networks suffice. A rank that fails is restarted, and continues where it was, without code for it.
+    Outside a job nothing changes.
 
     Args:
         model: The model, a list of models that train together, as in a GAN, or a trainer.
         optimizer: The optimizer, or a list of optimizers.
-        loader: The loader whose batches are divided among the ranks. Without a loader, the random generators of the
-            ranks get different seeds, and the script divides its data itself.
-        every: The number of batches between two exchanges; without a loader or with a trainer, the number of
-            optimizer steps. With None, Nexus chooses from 1 to 500: few at first, then as the measured times require.
-            Then runs differ from each other; with a number and a codec they don't.
+        loader: The loader whose batches are divided among the ranks. Without a loader, the ranks share the steps
+            of the loop, unless it begins at ``run.steps`` or uses ``run.world``: then each rank computes them all.
+        every: The number of batches that a rank computes between two exchanges; without a loader or with a trainer, the
+            number of optimizer steps. With None, Nexus chooses from 1 to 500: few at first, then as the measured times
+            require. Then runs differ from each other; with a number and a codec they don't.
         overlap: How many of these batches the ranks go on to train while an exchange runs in the background. With 0,
             they wait for the exchange. None means 0 if ``every`` is given or exchanges are short, and otherwise as
             long as an exchange takes.
@@ -111,9 +114,12 @@ def diloco(
             connect_trainer(run, model)
         return run
 
-    make_fixed_loop: Any = fixed_loops.FixedStepLoop if loader is None else partial(fixed_loops.FixedLoaderLoop, loader)
-    can_lease_batches = loader is not None and can_divide(loader)
-    elastic_loop_class = elastic_loops.ElasticLoaderLoop if can_lease_batches else elastic_loops.UnleasedLoop
+    make_fixed_loop: Any = fixed_steps.FixedStepLoop if loader is None else partial(fixed_loops.FixedLoaderLoop, loader)
+    make_elastic_loop: Any = elastic_steps.StepLoop
+    if loader is not None:
+        make_elastic_loop = partial(
+            elastic_loops.ElasticLoaderLoop if can_divide(loader) else elastic_steps.StreamLoop, loader
+        )
     train_state.set_models_and_optimizers((), optimizers)
     if in_job():
         train_state.loop_length.set_loader(loader)
@@ -121,7 +127,7 @@ def diloco(
         train_state,
         alone=partial(StandaloneLoop, loader),
         fixed=make_fixed_loop,
-        elastic=partial(elastic_loop_class, loader),
+        elastic=make_elastic_loop,
     )
     run = make_run(_frontend=frontend)
     run.attach(models, optimizers)

@@ -2,108 +2,172 @@
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Callable
-from contextlib import suppress
-from copy import deepcopy
+from dataclasses import replace
 from functools import partial
 from typing import Any, cast
 
-import torch
-
-from nexus.errors import Invalid
-from nexus.torch.auto.counts import RANGE_ADVICE, StepVariableCheck
-from nexus.torch.auto.discovered_state import DiscoveredState, warn_of_schedulers
+from nexus.torch.auto import frames
+from nexus.torch.auto.clock import Clock
+from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.engines import RestoredEngines
 from nexus.torch.auto.epochs import ScriptEpochs
-from nexus.torch.auto.last_batch import EvaluationDetector
 from nexus.torch.auto.last_epoch import LastEpoch
-from nexus.torch.auto.probe import ValueProbe
 from nexus.torch.auto.script import ScriptState
-from nexus.torch.auto.steps import call_after_skipped_step, call_after_step
 from nexus.torch.core import start
-from nexus.torch.core.data import Position, can_divide
+from nexus.torch.core.data import DIFFERENT_DATA_MESSAGE, Position, Rota, Share, Stream, can_divide
 from nexus.torch.core.model import TensorsByName, read_gradients
-from nexus.torch.core.rank import RESUMED, ending, log, uncompiled
-from nexus.torch.core.state import SavedScript, SavedStep, Snapshot, State, generators, has_only_schedulers
+from nexus.torch.core.rank import RESUMED, Refusal, log
+from nexus.torch.core.state import SavedScript, Snapshot
 from nexus.torch.explicit import DiLoCo
-from nexus.torch.fixed.driver import FixedDriver, FixedLoop
-
-
-def _explain_short_epoch() -> None:
-    """Logs a hint at exit if a restarted script has died of ``StopIteration``, as it does if it expects full epochs."""
-    error = getattr(sys, "last_value", None)
-    if isinstance(error, StopIteration) or isinstance(getattr(error, "__cause__", None), StopIteration):
-        log.error(
-            "after a restart, the loader gives fewer than len(loader) batches until the open epoch has ended: "
-            "write `for batch in loader`, or leave the loop when `next(batches, None)` gives None"
-        )
+from nexus.torch.fixed.driver import Digest, FixedDriver, FixedLoop
 
 
 def _count_saved_batches(saved: Snapshot) -> int:
-    """Returns how many batches a rank had trained at a saved state: up to its last merge of weights, and since then."""
+    """Returns how many batches the script had got at a saved state."""
+    if saved.clock:
+        return saved.clock.batches + (Position(*saved.position).pending_batches if saved.position else 0)
     return (saved.batches or 0) + saved.since
 
 
-class FixedLoaderLoop(FixedLoop):
+def restore_rota(saved: Snapshot, own: Rota, position: int) -> Rota:
+    """Returns the turns with which this rank continues a saved state, which may be that of another rank or job."""
+    if not (saved.clock and saved.clock.rota):
+        return replace(own, next_own=position, counted=position)
+    rota = Rota.from_dict(saved.clock.rota)
+    if (rota.turns, rota.turn) != (own.turns, own.turn):
+        saved.gradients = {}  # They belong to the step of another rank.
+    rota.take_over(own.turns, own.turn)
+    if position != saved.clock.position or own.turns == 1:  # The batches have another size, or none are skipped.
+        rota.restart(position)
+    return rota
+
+
+class TakingTurns(FixedLoop):
+    """The base of the loops whose script makes the steps of all ranks. It is the listener of their clock."""
+
+    is_inferred = True
+    _clock: Clock
+    _rota: Rota
+
+    def __init__(self, run: DiLoCo, driver: FixedDriver):
+        super().__init__(driver)
+        self._run = run
+        self._train_state = cast(DiscoveredState, driver.train_state)
+        self._has_one_clock = False
+        self._has_stepped_since_merge = False
+
+    @property
+    def is_skipping(self) -> bool:
+        return self._has_one_clock and self._clock.is_skipping
+
+    def count_steps(self) -> int:
+        return self._clock.steps if self._has_one_clock else self._driver.steps
+
+    def read_steps(self) -> int:
+        return self.count_steps()
+
+    def _count_own_batch(self) -> None:
+        """Tells the driver of a batch that this rank has computed, unless a merge has counted it ahead."""
+        if self._rota.computed > self._rota.counted:
+            self._rota.counted += 1
+            self._driver.end_batch()
+
+    def _complete_round(self, position: int) -> int:
+        has_stepped, self._has_stepped_since_merge = self._has_stepped_since_merge, False
+        return self._rota.complete_for_merge(position, has_stepped)
+
+    def estimate_total(self) -> float | None:
+        return self._clock.estimate_total() / self._rota.turns if self._has_one_clock else None
+
+    def fill_digest(self, digest: Digest) -> None:
+        if self._has_one_clock and self._rota.turns > 1:
+            rates = self._clock.rates
+            digest.rates = 0  # The ranks begin an exchange at different steps of the script.
+            digest.rate, digest.position, digest.block = rates.rate, int(rates.position) % 2**32, self._rota.block % 256
+
+    def follow_rank_0(self, digest: Digest) -> None:
+        if self._has_one_clock:
+            self._clock.rates.follow(digest.position, digest.rate)
+
+
+class FixedLoaderLoop(TakingTurns):
     """A script's own loop over a loader, in a fixed job. The count of its batches decides when the ranks exchange.
 
     It is the :class:`EpochListener` of the loader's epochs, and passes their events on to the driver.
     """
 
     is_framework = False
-    is_inferred = True
 
     def __init__(self, loader: Any, run: DiLoCo, driver: FixedDriver):
-        super().__init__(driver)
+        super().__init__(run, driver)
         self._loader = loader
-        self._run = run
         self._has_saved_first_state = False
-        self._is_batch_counted = False  # The exchange at the end of the epoch has already counted the present batch.
+        self._is_behind_loop = False  # The script makes a step after the last batch of its epoch.
         self.restore_model = driver.load_model
         self.leave_epoch = partial(driver.leave_epoch, self.merge)
 
+    def _choose_turn(self, share: Share | None, stream: Stream | None, length: int) -> Rota | None:
+        """Returns this rank's turn among the script's batches, or None if the script gets only those of this rank.
+
+        That is so if it divides its data itself, if Nexus cannot see its steps, and in a stored training that does so.
+        """
+        run, driver = self._run, self._driver
+        is_dealt = stream is not None and stream.decide_dealing()
+        is_different = share.is_divided_by_script if share else stream is not None and driver.has_different_streams
+        if is_different and not frames.mentions_ranks():
+            raise Refusal(DIFFERENT_DATA_MESSAGE)
+        if not self._train_state.optimizers or (driver.saved and not driver.saved.clock):
+            return None
+        if share and not is_different:
+            return share.keep_length(length)
+        if stream and is_dealt and not frames.counts_ranks():
+            driver.give_whole_stream(stream)
+            return Rota(run.world, run.rank)
+        return Rota() if run.world == 1 else None
+
     def start(self) -> None:
         """Divides the loader among the ranks, and hooks into its iteration and into the steps of the optimizers."""
-        run = self._run
-        train_state = cast(DiscoveredState, self._driver.train_state)
-        saved = self._driver.saved
+        run, train_state, saved = self._run, self._train_state, self._driver.saved
         loader = self._loader
         self._loader = None  # A reference would keep the loader's workers alive.
 
-        start.seed_rank(run.rank)
-        whole_length = len(loader) if can_divide(loader) else 0
+        length = len(loader) if can_divide(loader) else 0
         stream = run.deal(loader)
         share = None if stream else run.divide(loader)
+        rota = self._choose_turn(share, stream, length)
+        self._has_one_clock = rota is not None
         self._batches_per_epoch = len(loader) if share else 0
+        if saved and saved.clock and saved.clock.length and share:
+            self._driver.resize_script(self._batches_per_epoch / saved.clock.length, saved)
 
         self._script = ScriptState(self._driver.group, train_state)
         self._script.set_target(saved.script if saved and saved.script else SavedScript())
-        # A process may test alone while the others of its rank wait for it, so it must not begin an exchange there.
-        merges_before_test = run.world > 1 and run.processes == 1
-        test_detector = EvaluationDetector(train_state.models, self._merge_before_test) if merges_before_test else None
-        self._epochs = ScriptEpochs(
-            loader,
-            share,
-            listener=self,
-            target=Position(*saved.position) if saved else None,
-            script=self._script,
-            stream=stream,
-            on_self_resume=self._driver.drop_saved,
-            test_detector=test_detector,
-        )
+        self._clock = Clock(train_state, self)
+        target = Position(*saved.position) if saved else None
+        self._epochs = epochs = ScriptEpochs(loader, share, self, target, self._script, stream, self._clock)
+        epochs.has_one_clock = self._has_one_clock
+        epochs.on_self_resume = self._driver.drop_saved
+        epochs.before_new_block = self._count_to_position
+        if rota and rota.turns > 1:
+            epochs.take_turns(rota, run.rank)
+        else:
+            start.seed_rank(run.rank)
+        if saved and target:
+            epochs.rota = restore_rota(saved, epochs.rota, target.batches_given)
+        self._rota = epochs.rota
+        # Processes among which the script has divided its batches train several at each position.
+        self._batches_per_position = run.world * run.processes // self._rota.turns
         self._last_epoch = LastEpoch(train_state, self._script.variables)
         self._script.on_epoch_end = lambda: self._last_epoch.capture(self._epochs.position)
-        for optimizer in train_state.optimizers:
-            call_after_step(optimizer, self.count_step, self._before_step)
 
         self._engine_names: list[str] = []
         if saved:
             self._prepare_catching_up(saved)
-            return
-        self._script.files.release()
-        if share and not run.rank:
-            warn_of_schedulers(train_state.optimizers, whole_length, len(loader))
+        else:
+            self._script.files.release()
+
+    def read_progress(self) -> int:
+        return self._clock.batches * self._batches_per_position if self._has_one_clock else self._driver.progress
 
     def _prepare_catching_up(self, saved: Snapshot) -> None:
         """Prepares a restarted or resumed script to run again up to its saved position, and tells the user so."""
@@ -113,13 +177,14 @@ class FixedLoaderLoop(FixedLoop):
                 "the checkpoint has no variables of the script, as after sys.exit within an epoch. A "
                 "variable that counts steps will be too low: use run.steps instead"
             )
-        if not self._driver.former_process_count:
+        if saved.clock or not self._driver.former_process_count:
             # An engine, such as Ignite's, continues at its own saved position, and repeats no epoch.
             engines = RestoredEngines(self._driver.train_state.named, saved.named, _count_saved_batches(saved))
             self._engine_names = engines.names
             if engines.names:
                 self._epochs.skip_to_target(engines.require_position)
-        ending.call_at_any_exit(_explain_short_epoch)
+        steps = saved.clock.steps if saved.clock else saved.steps
+        self._epochs.totals = steps, _count_saved_batches(saved)
         # Files need protection even before the first epoch: a script may save its first model as the best model.
         self._script.files.protect()
         log.info(
@@ -127,7 +192,7 @@ class FixedLoaderLoop(FixedLoop):
             "prints again",
             self._run.rank,
             "continues the training" if RESUMED else "was restarted",
-            saved.steps,
+            steps,
         )
 
     @property
@@ -157,7 +222,7 @@ class FixedLoaderLoop(FixedLoop):
 
     def begin_epoch(self) -> None:
         """Tells the driver that the script begins to iterate over its loader."""
-        self._is_batch_counted = False
+        self._is_behind_loop = False
         self._driver.begin_epoch()
 
     def _save_first_state(self) -> None:
@@ -169,45 +234,71 @@ class FixedLoaderLoop(FixedLoop):
             self._has_saved_first_state = True
             self._driver.save_state()
 
-    def _before_step(self) -> None:
-        """Runs before each ``optimizer.step``, and announces the step to the run."""
+    def before_step(self, optimizer: Any, is_computed: bool) -> bool:
         self._save_first_state()
-        self._run.begin_step()
+        self._clock.rates.record(self._clock.batches + self._clock.pending)
+        if is_computed:
+            self._run.begin_step()
+        else:
+            self._driver.revision.complete_recording()
+        return True
+
+    def after_step(self, is_last: bool, is_computed: bool) -> None:
+        """Counts a step. The last one of an epoch is followed by a merge, because the script may save the model."""
+        epochs = self._epochs
+        epochs.count_step(is_last)
+        self._has_stepped_since_merge = True
+        if is_computed:
+            self._driver.step()
+        self._last_epoch.discard()
+        if self.is_catching_up or self._run.world == 1:
+            return
+        if epochs.position.ended and is_last:
+            self._is_behind_loop = True
+            self.merge()
+        elif epochs.is_in_last_batch and self._clock.is_batch_over:
+            self.merge()
+
+    def count_step(self) -> None:
+        """Counts an update that the script has made without an optimizer object."""
+        self._epochs.count_step()
+        self._has_stepped_since_merge = True
+        self._driver.step()
+        self._last_epoch.discard()
 
     def merge(self) -> None:
         """Merges the models of the ranks at the end of an epoch."""
-        # A loop whose steps Nexus cannot see, such as that of Keras, has trained its last batch too.
-        shows_steps = self._driver.train_state.optimizers or self._driver.steps
-        if self._epochs.is_in_last_batch and not shows_steps and not self._is_batch_counted:
-            self._is_batch_counted = True
-            self._driver.end_batch()
         self._run.merge(may_lag=True)
 
-    def _merge_before_test(self) -> None:
-        """Merges when the script begins to test within the last batch of an epoch. The merge counts that batch."""
-        self._is_batch_counted = True
-        self.merge()
+    def count_open_batches(self, has_stepped: bool) -> int:
+        if self.is_catching_up:
+            return int(has_stepped)
+        epochs = self._epochs
+        # A loop whose steps Nexus cannot see, such as that of Keras, has trained its last batch too.
+        is_batch_trained = has_stepped or (epochs.is_in_last_batch and not self._train_state.optimizers)
+        reached = epochs.position.batches_given if is_batch_trained and self._rota.turns == 1 else epochs.reached
+        return self._complete_round(reached)
 
-    def count_step(self) -> None:
-        """Runs after each ``optimizer.step``, and counts the step in the epoch and in the driver."""
-        self._is_batch_counted = False
-        self._epochs.count_step(max(len(self._driver.train_state.optimizers), 1))
-        self._driver.step()
-        self._last_epoch.discard()
+    def _count_to_position(self) -> None:
+        for _ in range(self._rota.complete(self._epochs.reached)):
+            self._driver.end_batch()
 
     def after_batch(self) -> None:
         """Counts a trained batch, which may begin a merge of the ranks' weights, and saves the state if that is due."""
         self._last_epoch.discard()
         self._save_first_state()
-        if not self._is_batch_counted:
-            self._driver.end_batch()
-        self._is_batch_counted = False
+        self._count_own_batch()
         self._driver.save_state()
+
+    def end_script(self) -> None:
+        """Merges the last steps of a loop that has ended within an epoch, as one over ``islice`` does."""
+        if self._has_one_clock and not self.is_catching_up:
+            self.merge()
 
     def offer_saving(self, local_tensors: TensorsByName) -> None:
         """Saves the state after a merge of weights if the epoch has ended. Otherwise the batch's end saves it."""
-        # A restarted script could not continue in the middle of the body of its loop.
-        if self._epochs.position.ended:
+        # A restarted script could not continue in the middle of the body of its loop, or after a step behind it.
+        if self._epochs.position.ended and not self._is_behind_loop:
             self._driver.save_state()
 
     def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
@@ -216,7 +307,11 @@ class FixedLoaderLoop(FixedLoop):
         snapshot.position = position.encode()
         self._script.files.mark_rows((position.epoch, position.batches_given))
         snapshot.script = self._script.describe(values, for_others, objects)
-        snapshot.gradients = read_gradients(self._driver.train_state.optimizers) if position.pending_batches else {}
+        has_gradients = position.pending_batches and (self._rota.turns == 1 or self._clock.has_gradients)
+        snapshot.gradients = read_gradients(self._train_state.optimizers) if has_gradients else {}
+        if self._has_one_clock:
+            clock = self._clock.describe(position.batches_given, self._batches_per_epoch)
+            snapshot.clock = replace(clock, rota=self._rota.to_dict())
 
     def restore(self) -> None:
         """Restores the saved state just before the loop gets its first new batch.
@@ -232,190 +327,12 @@ class FixedLoaderLoop(FixedLoop):
         position = Position(*saved.position)
         self._script.files.cut_rows((position.epoch, position.batches_given))
         self._epochs.position = position
-        self._script.watch_step_variables(position, saved.steps, _count_saved_batches(saved))
         # The engines were restored before the loop.
         named = {name: value for name, value in saved.named.items() if name not in self._engine_names}
         self._driver.restore(named=named)
+        self._has_stepped_since_merge = False
+        if saved.clock:
+            self._clock.restore(saved.clock)
         if position.ended or (self._epochs.share and position.batches_given >= self._batches_per_epoch):
             position.ended = True
             self.leave_epoch()  # The state may be from before the last exchange of the epoch.
-
-
-def _call_before_forward(function: Callable[[], None]) -> Callable[[], None]:
-    """Arranges one call of ``function``, before the next forward pass of any module that computes gradients.
-
-    Returns:
-        A function that makes this call at once, unless the call has already happened.
-    """
-
-    def call_once(*_: Any) -> None:
-        if pending_hooks and torch.is_grad_enabled():
-            pending_hooks.pop().remove()
-            function()
-
-    pending_hooks = [torch.nn.modules.module.register_module_forward_pre_hook(uncompiled(call_once))]
-
-    def call_now() -> None:
-        with torch.enable_grad():
-            call_once()
-
-    return call_now
-
-
-class FixedStepLoop(FixedLoop):
-    """A script's own loop without a loader, in a fixed job.
-
-    The steps of its last optimizer decide when the ranks exchange, including the steps that a scaler skips.
-
-    Schedulers follow after a step, so the state is saved just before the next step. The loop begins at ``run.steps``,
-    but the script may load weights and make schedulers before the loop. So a restarted rank gets its state again with
-    the first forward pass, and its variables with the first step.
-
-    Values in ``state=`` that change on the way to a step, such as the generator of the batches, are *early*. A
-    restarted loop begins with the early values as they were after the last step.
-    """
-
-    has_epochs = False
-    is_inferred = True
-
-    def __init__(self, run: DiLoCo, driver: FixedDriver):
-        super().__init__(driver)
-        self._run = run
-        self._train_state = cast(DiscoveredState, driver.train_state)
-        # From an exchange to the next step: a copy of what the next batch and forward pass change.
-        self._after_exchange: Snapshot | None = None
-        self._restore_now: Callable[[], None] = lambda: None
-        self._step_variable_check: StepVariableCheck | None = None
-
-    def start(self) -> None:
-        """Hooks into the steps of the optimizers. A restarted rank also gets what it needs to draw its next batch."""
-        train_state = self._train_state
-        saved = self._driver.saved
-        self._variables = train_state.variables
-        self._saved = saved
-        # The values in ``state=`` that change before a step, such as the generator of the batches.
-        self._early_names = list(saved.early) if saved and saved.early else []
-        # The first step compares the named values with these probes, to find the early values.
-        self._initial_probes = {}
-        if not saved:
-            self._initial_probes = {name: ValueProbe(value, set()) for name, value in self._run.state.items()}
-        self._has_reached_first_step = False
-        start.seed_rank(self._run.rank)
-
-        for optimizer in train_state.optimizers:
-            is_last = optimizer is train_state.optimizers[-1]
-            call_after_step(optimizer, partial(self.count_step, is_last), self._before_step)
-            if is_last:
-                call_after_skipped_step(optimizer, self._count_skipped_step)
-        self._driver.revision.record_settings()
-        if any(map(has_only_schedulers, self._run.state.values())):
-            # Named schedulers are restored below, so the script's settings must be recorded before that.
-            self._driver.revision.stop_recording()
-
-        if not saved:
-            self._driver.restore_or_save()
-            return
-        self._driver.load_model()
-        self._driver.set_steps(saved.steps)
-        named = {**train_state.leave_out_replaced(saved).named, **(saved.early or {})}
-        for name, value in named.items():
-            with suppress(Invalid):  # The script names that object later.
-                train_state.named.write({name: value})
-        generators.set_state(saved.generators)
-        self._restore_now = _call_before_forward(self._restore)
-
-    def _restore(self) -> None:
-        """Restores a restarted rank's state at its first forward pass, except what drawing a batch has changed.
-
-        The random generators, and the values in ``state=`` that change before a step, keep their present state.
-        """
-        assert self._saved
-        self._driver.restore(
-            generators=generators.get_state(), named={**self._saved.named, **self._read_early_values()}
-        )
-
-    def restore_early(self) -> None:
-        """Restores the saved state at once, if a restarted rank is still waiting for its first forward pass."""
-        self._restore_now()
-
-    def _read_early_values(self) -> State:
-        """Returns a copy of the values in ``state=`` that change before a step, such as the generator of batches."""
-        named = self._train_state.named.read() if self._early_names else {}
-        return deepcopy({name: named[name] for name in self._early_names if name in named})
-
-    def offer_saving(self, local_tensors: TensorsByName) -> None:
-        """Prepares to save this rank's state for a restart, after the ranks have merged their weights.
-
-        The state is written just before the next step, when the schedulers have stepped. So this method copies what
-        the next batch and forward pass will change. Without an optimizer, it saves the state at once.
-        """
-        if not self._train_state.optimizers:
-            self._driver.save_state()
-            return
-        # A forward pass may change buffers, but no parameters.
-        local_tensors = {
-            name: tensor.detach() if isinstance(tensor, torch.nn.Parameter) else tensor.clone()
-            for name, tensor in local_tensors.items()
-        }
-        self._after_exchange = Snapshot(
-            generators=generators.get_state(), own=local_tensors, early=self._read_early_values()
-        )
-
-    def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
-        """Puts the generators, tensors and variables that were copied since the last merge into the state to save."""
-        if copied := self._after_exchange:
-            snapshot.generators = copied.generators
-            snapshot.own = copied.own
-            snapshot.early = copied.early
-            snapshot.at_step = copied.at_step
-
-    def _before_first_step(self) -> None:
-        """Finds the values in ``state=`` that change before a step, and gives a restarted script its variables."""
-        saved = self._saved
-        named_values = self._run.state
-        self._early_names += [
-            name
-            for name, initial in self._initial_probes.items()
-            if initial.differs(ValueProbe(named_values.get(name), set()))
-        ]
-        self._has_reached_first_step = True
-        self._saved = None
-        self._initial_probes = {}
-        self._variables.record_initial(is_in_step=True)
-        if saved and saved.at_step:
-            self._step_variable_check = StepVariableCheck(
-                self._variables.initial_numbers,
-                saved.at_step.variables,
-                totals=[saved.steps],
-                checks=len(self._train_state.optimizers) + 2,  # Reaches into the next iteration of the loop.
-                advice=RANGE_ADVICE,
-            )
-            self._variables.write(saved.at_step.variables)
-            self._variables.log_restored()
-            self._train_state.named.write(saved.named)
-            self._train_state.untrained.write(saved.untrained)
-            generators.set_state(saved.at_step.generators)  # The script may have seeded them again.
-
-    def _before_step(self) -> None:
-        """Runs before each ``optimizer.step``: completes a restore, and lets the run write a pending snapshot."""
-        self.restore_early()
-        if not self._has_reached_first_step:
-            self._before_first_step()
-        if self._step_variable_check:
-            self._step_variable_check.check(self._variables.read)
-        if self._after_exchange:
-            self._after_exchange.at_step = SavedStep(self._variables.describe(), generators.get_state())
-        self._run.begin_step()
-        self._after_exchange = None
-
-    def count_step(self, is_last: bool = True) -> None:
-        """Runs after each ``optimizer.step``, and tells the driver. The step of the last optimizer ends the batch."""
-        self.restore_early()
-        if is_last:
-            self._train_state.early_batch.step()
-        self._driver.step(is_last)
-
-    def _count_skipped_step(self) -> None:
-        """Counts a step that a ``GradScaler`` has skipped like any other, so that all ranks count the same steps."""
-        self._before_step()
-        self.count_step()

@@ -9,13 +9,14 @@ from __future__ import annotations
 import ctypes
 import dis
 import functools
-import gc
 import inspect
+import linecache
 import os
 import platform
+import re
 import sys
 from collections.abc import Iterator
-from types import CodeType, FrameType
+from types import CodeType, FrameType, ModuleType
 from typing import Any
 
 import nexus
@@ -84,12 +85,7 @@ def find_scopes(write: bool = False) -> Iterator[tuple[str, Any]]:
 
 def find_loop_variables() -> set[str]:
     """Returns the names that a ``for`` statement assigns, in the functions of the user's script on the call stack."""
-    names: set[str] = set()
-    frame: Any = sys._getframe()
-    while frame := frame.f_back:
-        if is_script(frame.f_code.co_filename):
-            names.update(_list_loop_targets(frame.f_code))
-    return names
+    return {name for frame in _list_script_frames() for name in _list_loop_targets(frame.f_code)}
 
 
 def _list_loop_targets(code: CodeType) -> Iterator[str]:
@@ -108,17 +104,12 @@ def _list_loop_targets(code: CodeType) -> Iterator[str]:
             is_in_target = name == "FOR_ITER"
 
 
-def _find_loop_frames() -> tuple[list[FrameType], FrameType | None]:
-    """Returns the frames of the generators that feed the script's for loop, and the frame of that loop.
-
-    The first generator is the caller's caller. The others wrap it, as tqdm does.
-    """
-    generator_frames = []
+def _find_loop_frame() -> FrameType | None:
+    """Returns the frame of the script's for loop, above the generators that feed it. The caller's caller is one."""
     frame: FrameType | None = sys._getframe(2)
     while frame and frame.f_code.co_flags & inspect.CO_GENERATOR:
-        generator_frames.append(frame)
         frame = frame.f_back
-    return generator_frames, frame
+    return frame
 
 
 def left_by_break() -> bool:
@@ -126,7 +117,7 @@ def left_by_break() -> bool:
 
     The generator gets a ``GeneratorExit`` in each case. Only the instruction that the loop executes shows the cause.
     """
-    _, loop = _find_loop_frames()
+    loop = _find_loop_frame()
     if loop is None:
         return False
     instruction = dis.opname[loop.f_code.co_code[loop.f_lasti]]
@@ -138,25 +129,84 @@ def left_on_purpose() -> bool:
 
     The reason is ``break``, ``return``, or the end of an iterator around the generator, such as ``islice`` or ``zip``.
     """
-    _, loop = _find_loop_frames()
+    loop = _find_loop_frame()
     if loop is None:
         return False
     instruction = dis.opname[loop.f_code.co_code[loop.f_lasti]]
     return instruction in (*_BREAK_INSTRUCTIONS, "FOR_ITER")
 
 
-def advance_enumerate(count: int) -> None:
-    """Lets each ``enumerate`` around the calling generator skip ``count`` numbers, by writing into its memory.
+def _find_puller() -> FrameType | None:
+    """Returns the frame outside Nexus that asks the calling generator for a batch."""
+    frame: FrameType | None = sys._getframe(1)
+    while frame and frame.f_globals.get("__name__", "").partition(".")[0] in ("nexus", "tqdm"):
+        frame = frame.f_back
+    return frame
 
-    So a loop that continues in the middle of an epoch sees the right batch numbers. The other way, to give the loop as
-    many batches, could take hours.
-    """
-    generator_frames, _ = _find_loop_frames()
-    enumerator: Any
-    for enumerator in (candidate for candidate in gc.get_objects() if type(candidate) is enumerate):
-        source, next_number = enumerator.__reduce__()[1]
-        if inspect.isgenerator(source) and source.gi_frame in generator_frames:
-            # The next number is the first member of the C struct, after the header that all objects have.
-            index = ctypes.c_ssize_t.from_address(id(enumerator) + object.__basicsize__)
-            if index.value == next_number:  # Otherwise the struct has another layout.
-                index.value += count
+
+def _is_at_for(frame: FrameType | None) -> bool:
+    return frame is not None and dis.opname[frame.f_code.co_code[frame.f_lasti]] == "FOR_ITER"
+
+
+def is_in_for() -> bool:
+    """Returns whether a ``for`` statement asks for the next batch, so that the loop is ready for any number of them."""
+    return _is_at_for(_find_puller())
+
+
+def is_in_plain_for() -> bool:
+    """Returns whether that statement also uses the batch, and does not yield it as a prefetcher does."""
+    frame = _find_puller()
+    return frame is not None and _is_at_for(frame) and not frame.f_code.co_flags & inspect.CO_GENERATOR
+
+
+def find_loop_site() -> tuple[CodeType, int] | None:
+    """Returns the function and the line that iterate over the loader, also through generators."""
+    frame = _find_puller()
+    while frame and frame.f_code.co_flags & inspect.CO_GENERATOR:
+        frame = frame.f_back
+    return (frame.f_code, frame.f_lineno) if frame else None
+
+
+def _list_script_frames() -> Iterator[FrameType]:
+    frame: Any = sys._getframe()
+    while frame := frame.f_back:
+        if is_script(frame.f_code.co_filename):
+            yield frame
+
+
+def is_within_for() -> bool:
+    """Returns whether the script is in the body of a ``for`` statement, whose iterator no restore can reach."""
+    return any(
+        instruction.opname == "FOR_ITER" and instruction.offset < frame.f_lasti < instruction.argval
+        for frame in _list_script_frames()
+        for instruction in dis.get_instructions(frame.f_code)
+    )
+
+
+def _list_words(code: CodeType) -> Iterator[Any]:
+    yield from code.co_names
+    for constant in code.co_consts:
+        yield from _list_words(constant) if isinstance(constant, CodeType) else [constant]
+
+
+def counts_ranks() -> bool:
+    """Returns whether the running functions of the script, or those defined in them, use the number of ranks."""
+    words = (word for frame in _list_script_frames() for word in _list_words(frame.f_code) if type(word) is str)
+    return not {"world", "NEXUS_WORLD_SIZE"}.isdisjoint(words)
+
+
+def _list_script_modules() -> list[dict[str, Any]]:
+    namespaces = [vars(module) for module in list(sys.modules.values()) if type(module) is ModuleType]
+    return [names for names in namespaces if type(path := names.get("__file__")) is str and is_script(path)]
+
+
+def mentions_ranks() -> bool:
+    """Returns whether any file of the script speaks of ranks. If none does, it has not divided its data on purpose."""
+    texts = ("".join(linecache.getlines(names["__file__"])) for names in _list_script_modules())
+    return any(re.search("rank|world", text, re.IGNORECASE) for text in (*texts, *sys.orig_argv))
+
+
+def replace_imported(former: Any, new: Any) -> None:
+    """Replaces a function in the script's modules that have imported it by its name."""
+    for names in _list_script_modules():
+        names.update({name: new for name, value in names.items() if value is former})

@@ -11,6 +11,7 @@ from typing import Any
 from nexus.torch.auto import frames, program
 from nexus.torch.auto.encoding import is_new_dict, pair_lists
 from nexus.torch.auto.scopes import strip_scope
+from nexus.torch.auto.skipping import Skipper
 from nexus.torch.auto.variables import ScriptVariables, Values
 from nexus.torch.core.rank import Refusal, activity, ending, log
 from nexus.torch.core.state import SavedObjects, SavedVariables
@@ -131,3 +132,50 @@ class Rewind:
         """Raises an error if the script has ended on its way, although nothing shows that it has fewer epochs now."""
         if self._is_unexplained:
             raise Refusal(_ENDED_EARLY.format(self._epochs))
+
+
+class VoidTests:
+    """Keeps the tests within an epoch from using up a script's patience, while it skips to where the training is.
+
+    A number that changes with a test, and not in the step after it, gets its former value back.
+    """
+
+    def __init__(self, variables: ScriptVariables, skipper: Skipper):
+        self._variables = variables
+        self._skipper = skipper
+        self._before_test: Values = {}
+        self._after_test: Values = {}
+
+    def begin(self) -> None:
+        self._skipper.is_catching_up = True
+        self._skipper.on_look = self._remember
+
+    def end(self) -> None:
+        if self._skipper.is_catching_up:
+            self._skipper.is_catching_up, self._skipper.on_look = False, None
+        self._before_test, self._after_test = {}, {}
+
+    def _read(self) -> Values:
+        return {key: value for key, value in self._variables.read().items() if type(value) in (int, float)}
+
+    def _remember(self) -> None:
+        self._before_test = self._read()
+
+    def after_step(self) -> None:
+        if not self._before_test:
+            return
+        present = self._read()
+        if not self._after_test:
+            self._after_test = present
+            return
+        loop_variables = frames.find_loop_variables()
+        former = {
+            key: before
+            for key, before in self._before_test.items()
+            if before != (value := present.get(key, before)) == self._after_test.get(key)
+            and (type(before) is float or value in (0, before + 1))
+            and strip_scope(key) not in loop_variables
+        }
+        self._variables.assign(SavedVariables(), former)
+        self._before_test, self._after_test = {}, {}
+        self.begin()

@@ -6,11 +6,13 @@ from collections.abc import Callable
 from itertools import count, islice
 
 from nexus.group import Group
-from nexus.torch.auto.counts import WHILE_ADVICE, StepVariableCheck
+from nexus.torch.auto import frames
+from nexus.torch.auto.counts import find_loop_counters
 from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.files import FileGuard
 from nexus.torch.auto.history import EpochHistory
 from nexus.torch.auto.rewind import Rewind
+from nexus.torch.auto.scopes import strip_scope
 from nexus.torch.auto.variables import Values
 from nexus.torch.core.data import Position
 from nexus.torch.core.rank import activity, log, task_path
@@ -30,6 +32,7 @@ class ScriptState:
     """
 
     def __init__(self, group: Group, train_state: DiscoveredState):
+        self.train_state = train_state
         self.variables = train_state.variables
         self.early_batch = train_state.early_batch
         self.rewind = Rewind(self.variables)
@@ -43,9 +46,6 @@ class ScriptState:
         self._has_replayed = False
         self._skipped_epochs = 0  # By ``run.epochs``.
         self._should_warn_of_test = not group.rank and group.world_size > 1
-        self._integers_before_restore: Values = {}  # As the restarted script has set them itself.
-        self._restored_variables = SavedVariables()
-        self._step_variable_check: StepVariableCheck | None = None
         self.on_epoch_end: Callable[[], None] = lambda: None
 
     def describe(
@@ -85,10 +85,6 @@ class ScriptState:
             self.rewind.begin_epoch()
         elif previous_has_trained:
             self.variables.objects.files.begin_epoch()
-
-    def _read_integers(self) -> Values:
-        """Returns the script's variables of type int."""
-        return {name: value for name, value in self.variables.read().items() if type(value) is int}
 
     def _count_trained_epochs(self, end: int) -> int:
         """Returns how many of the epochs before ``end`` have trained."""
@@ -151,7 +147,6 @@ class ScriptState:
         """
         self._has_replayed = True
         self.files.protect()
-        self._integers_before_restore = self._read_integers()
         if self.history.load(number):
             self.rewind.count_kept_epoch()
             return
@@ -159,31 +154,22 @@ class ScriptState:
         self.files.track_writes()
         self.rewind.end_epoch(self._saved_variables, self._count_trained_epochs(target_epoch), keeps_best=True)
 
-    def watch_step_variables(self, position: Position, *totals: int) -> None:
-        """After ``restore``, begins to check that the loop keeps its step variables: those near one of ``totals``."""
-        checks = 2 * position.batches_per_step + 1  # A loop over steps may take several batches in each step.
-        self._step_variable_check = StepVariableCheck(
-            self._integers_before_restore,
-            self._restored_variables,
-            totals,
-            checks,
-            WHILE_ADVICE,
-            harmless_fall=position.batches_given,
-        )
-        self._integers_before_restore = {}
-        self._restored_variables = SavedVariables()
+    def has_loop_counter(self, *totals: int) -> bool:
+        """Returns whether a ``for`` statement of the script had counted to one of these numbers when it was saved."""
+        return bool(find_loop_counters(self._saved_variables, totals))
 
-    def check_step_variables(self) -> None:
-        """Checks that the loop has not set back a step counter that a restart has restored. Call it once per batch."""
-        if self._step_variable_check:
-            self._step_variable_check.check(self.variables.read)
+    def is_loop_behind(self, batches: int) -> bool:
+        """Returns whether a ``for`` statement, as with ``enumerate``, has to count the first batches of an epoch."""
+        names, present = frames.find_loop_variables(), self.variables.read()
+        return any(
+            type(value) is int and strip_scope(key) in names and (present.get(key) != value or batches == 1)
+            for key, value in self._saved_variables.numbers.items()
+        )
 
     def restore(self) -> None:
         """Gives a restarted script its saved variables at its saved position, and lets it replace files again."""
         self.files.release()
         self.rewind.end()
-        self._integers_before_restore = self._integers_before_restore or self._read_integers()
-        self._restored_variables = self._saved_variables
         self.variables.write(self._saved_variables)
         self.variables.log_restored()
         self._saved_variables = SavedVariables()

@@ -38,17 +38,20 @@ def _warn_of_capture() -> None:
     log.warning("%s", CAPTURED_STEP_MESSAGE)
 
 
-def call_after_step(optimizer: Any, function: Callable[[], None], before: Callable[[], None] = lambda: None) -> None:
+def call_after_step(optimizer: Any, function: Callable[[], None], before: Callable[[], Any] = lambda: None) -> None:
     """Wraps ``optimizer.step``, so that it calls ``before`` first and ``function`` afterwards.
+
+    If ``before`` returns True, the optimizer leaves out its step, and only a closure runs.
 
     The method of the instance is replaced, because the hooks of torch 2 run twice if a user's optimizer calls the step
     of its parent, and torch 1 has no hooks. The script may make its schedulers before or after this call.
     """
 
-    def announce_step() -> None:
-        before()
+    def announce_step() -> bool:
+        is_left_out = before() is True
         if is_capturing() and in_job():
             _warn_of_capture()
+        return is_left_out
 
     original_step = optimizer.step
     after_step = uncompiled(function)
@@ -60,8 +63,11 @@ def call_after_step(optimizer: Any, function: Callable[[], None], before: Callab
         # Accelerate's optimizer ignores the call while it accumulates gradients.
         if accumulation is not None and not accumulation.sync_gradients:
             return original_step(*args, **options)
-        before_step()
-        result = original_step(*args, **options)
+        if before_step():
+            closure = args[0] if args else options.get("closure")
+            result = closure() if callable(closure) else None
+        else:
+            result = original_step(*args, **options)
         after_step()
         return result
 
@@ -88,8 +94,8 @@ def call_after_skipped_step(optimizer: Any, function: Callable[[], None]) -> Non
     scaler_class.step = step  # The class is patched, because the script may make its scaler later.
 
 
-def replace_iteration(loader: Any, iterate: Callable[[Any], Iterator[Any]]) -> None:
-    """Makes ``iter(loader)`` return ``iterate(loader)``.
+def replace_iteration(loader: Any, iterate: Callable[[Any], Iterator[Any]], length: int = 0) -> None:
+    """Makes ``iter(loader)`` return ``iterate(loader)``, and with a length also ``len(loader)`` return that.
 
     A for loop looks up ``__iter__`` in the class, so the loader becomes an instance of a new subclass.
     """
@@ -98,6 +104,30 @@ def replace_iteration(loader: Any, iterate: Callable[[Any], Iterator[Any]]) -> N
         return iterate(self)
 
     loader_class = type(loader)
-    subclass = type(loader_class.__name__, (loader_class,), {"__iter__": method, "__module__": loader_class.__module__})
+    members: dict[str, Any] = {"__iter__": method, "__module__": loader_class.__module__}
+    if length:
+        members.update(__len__=lambda _: length)
+    subclass = type(loader_class.__name__, (loader_class,), members)
     # This is ``loader.__class__ = subclass``, but Accelerate hides that attribute.
     vars(object)["__class__"].__set__(loader, subclass)
+
+
+class AccelerateEpoch:
+    """Tells Accelerate which batch is the script's last one, after which it makes a step. It ignores other loaders."""
+
+    def __init__(self, loader: Any):
+        self._loader = loader if hasattr(loader, "end_of_dataloader") else None
+        self._is_open = False
+
+    def mark(self, is_last: bool) -> None:
+        if self._loader is None:
+            return
+        if not self._is_open:  # The iterator over this rank's own batches may end earlier.
+            self._is_open = True
+            self._loader.begin()
+        self._loader.gradient_state.active_dataloader.end_of_dataloader = is_last
+
+    def end(self) -> None:
+        if self._loader is not None and self._is_open:
+            self._is_open = False
+            self._loader.end()

@@ -19,7 +19,7 @@ from nexus._classes import is_a
 from nexus.torch.auto import frames, process, program
 from nexus.torch.auto.objects import BYTES_MAX, COPIES_MAX, ScriptObjects, read_rank
 from nexus.torch.auto.probe import count_writes
-from nexus.torch.auto.scopes import Scopes, format_names, is_nested, strip_scope
+from nexus.torch.auto.scopes import Scopes, format_names, strip_scope
 from nexus.torch.core.model import sample_weights, shards
 from nexus.torch.core.rank import RESUMED, log
 from nexus.torch.core.state import REMEDY, SavedObjects, SavedVariables, loading
@@ -132,16 +132,10 @@ class ScriptVariables:
                     values[f"{scope}:{name}"] = value
         return values
 
-    def read_step_counts(self) -> dict[str, int]:
-        """Returns the integers that may count steps over several epochs. Call it between two epochs.
-
-        An integer that is 0 may begin anew in each epoch, so it is included only if its name suggests steps.
-        """
-        return {
-            key: value
-            for key, value in self.read().items()
-            if type(value) is int and not is_nested(key) and (value != 0 or re.search("step|iter", strip_scope(key)))
-        }
+    def has_iterator(self) -> bool:
+        """Returns whether a variable holds an iterator, such as a generator of batches. No restore can set that."""
+        kinds = {type(value) for _, variables in self._scopes.walk() for value in list(variables.values())}
+        return any(issubclass(kind, Iterator) and not hasattr(kind, "write") for kind in kinds)
 
     def record_initial(self, is_in_step: bool = False) -> None:
         """Records the variables before the training, so that later calls can tell what the training has changed."""

@@ -43,6 +43,11 @@ class Loop:
     def __init__(self, driver: Driver):
         self._driver = driver
 
+    @property
+    def is_skipping(self) -> bool:
+        """Whether another rank computes the script's present batch."""
+        return False
+
     def join(self) -> None:
         """Is called when the driver has joined the other ranks. A subclass may load the saved model here."""
 
@@ -55,6 +60,9 @@ class Loop:
 
     def finish(self) -> None:
         """Is called when the script has called ``run.finish``."""
+
+    def end_script(self) -> None:
+        """Is called when the script exits without an error, and has not called ``run.finish``."""
 
     def count_step(self) -> None:
         """Is called when a script that uses ``nexus.torch.diloco()`` calls ``run.step`` to count a step itself."""
@@ -159,6 +167,10 @@ class Driver:
     def is_catching_up(self) -> bool:
         """Whether a restarted or new rank is still catching up with the training. That happens only in a job."""
         return False
+
+    @property
+    def is_replaying(self) -> bool:
+        return self.is_catching_up
 
     @property
     def is_void(self) -> bool:
@@ -308,7 +320,7 @@ class JobDriver(Driver):
 
         The result is only shown to users. ``scheduled`` is the length of the schedulers, if the caller knows it.
         """
-        if announced := self._total_steps or self._expected_batches:
+        if announced := self._expected_batches or self._total_steps:
             return announced
         scheduled = scheduled or self._length_estimator.estimate(done)
         progress = self.progress

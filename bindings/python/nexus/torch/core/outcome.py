@@ -184,8 +184,8 @@ class ScheduleWatch:
             if reached_step < _REACHED_SHARE_MIN * final_step:
                 log.warning(
                     "the training has ended after %d of the %d steps of its %s, so the learning rate has not finished "
-                    "its curve. Unless it has stopped early, make the scheduler after the call of diloco, for epochs * "
-                    "len(loader) steps, and do not prepare it with Accelerate",
+                    "its curve. Unless it has stopped early, give the scheduler as many steps as the script makes, and "
+                    "do not prepare it with Accelerate",
                     reached_step,
                     final_step,
                     type(scheduler).__name__,

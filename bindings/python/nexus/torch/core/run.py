@@ -51,7 +51,11 @@ class Run:
 
     @property
     def steps(self) -> int:
-        """How many steps this rank has made, including the steps before a restart."""
+        """How many steps the script has made, including the steps before a restart.
+
+        With :func:`diloco`, the steps that this rank has skipped count too. A loop without a loader that reads this
+        value before its first step skips none: it counts the steps of its rank, as with :class:`DiLoCo`.
+        """
         self._driver.on_loop_start()  # A script that reads this value may be asking where its loop must begin.
         return self._driver.loop.read_steps()
 
@@ -63,6 +67,7 @@ class Run:
     def progress(self) -> int:
         """How many batches all ranks have trained together; without a loader or with a trainer, how many steps.
 
+        In a loop that skips the steps of other ranks, these are the batches up to the script's own place.
         If the ranks of an elastic job have different batch sizes, each counts the samples of all in its own batches.
         """
         self._driver.on_loop_start()  # A script that reads this value may be asking where its loop must begin.
@@ -84,16 +89,16 @@ class Run:
     @property
     def replaying(self) -> bool:
         """Whether this rank was restarted, and its script is still catching up with its former position."""
-        return self._driver.is_catching_up
+        return self._driver.is_replaying
 
     @property
     def is_void(self) -> bool:
-        """Whether the current batch does not train the model, so that its loss means nothing."""
-        return self._driver.is_void
+        """Whether this rank does not train the current batch, as in a skipped step, which repeats the last loss."""
+        return self._driver.is_void or self._driver.loop.is_skipping
 
     def report(self, **values: float) -> None:
         """Reports metrics of this step, for example ``report(loss=0.3)``. ``nexus job metrics`` shows them."""
-        if "loss" in values and not self.is_void:
+        if "loss" in values and not self._driver.is_void:
             self._driver.train_state.record_loss(values["loss"])
         self._driver.report(values)
 

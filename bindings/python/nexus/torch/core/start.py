@@ -199,3 +199,11 @@ def seed_attempt(seed: int, rank: int, attempt: int) -> None:
     if rank != 0 or attempt != 0:
         job_seed = seed + zlib.crc32(RESUMED.encode())
         generators.seed(hash((job_seed, rank, attempt)) % 2**63)
+
+
+def seed_place(*key: int) -> None:
+    """Seeds the default generators for a place in the training. Equal keys give equal numbers on all machines."""
+    number = hash(key) % 2**63
+    generators.seed_cpu(number)
+    if cast(Any, torch.cuda).is_initialized():
+        torch.cuda.manual_seed_all(number)

@@ -81,9 +81,9 @@ class Progress:
         share, stream = self._data.divide()
         start.seed_rank(self._group.rank)
         self.model.keep_buffers()
-        optimizers = self.train_state.optimizers
         target = self._find_position(self._catch_up.saved) if self.is_catching_up else None
-        self._epoch_iterator = self.script.follow(self._data.loader, optimizers, share, stream, self, target)
+        totals = [self._catch_up.saved.steps] if target else []
+        self._epoch_iterator = self.script.follow(self._data.loader, share, stream, self, target, totals)
 
     def _find_position(self, saved: SynchronousSnapshot) -> Position:
         """Returns the position in the snapshot, with this rank's generators from the start of that epoch if known."""
@@ -238,7 +238,6 @@ class Progress:
             return
         saved = self._catch_up.finish()
         position = self._find_position(saved)
-        self.script.watch_step_variables(position, saved.steps)
         self._revision.write(saved, counts=self._catch_up.scheduler_steps)
         write_gradients(self.train_state.optimizers, saved.gradients)
         self._epoch_iterator.position = replace(position)

@@ -26,16 +26,16 @@ class ScriptObserver(Protocol):
     def refuse_early_end(self) -> None:
         """Raises an error if the epochs that the script has run again have probably ended it."""
 
-    def watch_step_variables(self, position: Position, *totals: int) -> None:
-        """Reports that the script has got its variables back at this position, after so many steps."""
-
     def follow(
         self,
         loader: Any,
-        optimizers: list[Any],
         share: Share | None,
         stream: Stream | None,
         listener: EpochListener,
         target: Position | None,
+        totals: list[int],
     ) -> EpochIterator:
-        """Begins to tell the listener about the script's epochs and batches over the loader."""
+        """Begins to tell the listener about the script's epochs and batches over the loader.
+
+        ``totals`` has the steps that the script had made at ``target``.
+        """

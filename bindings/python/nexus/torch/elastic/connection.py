@@ -22,7 +22,7 @@ from nexus.torch.elastic.timeline import Timeline
 from nexus.torch.elastic.weights import WeighingCoordinator
 
 #: The calls of the coordinator that have no result. Only the leader of a replica makes them.
-_LEADER_ONLY_CALLS = ("train", "propose", "begin_pass", "end_pass", "report", "request_cycle", "close")
+_LEADER_ONLY_CALLS = ("train", "propose", "begin_pass", "end_pass", "leave_pass", "report", "request_cycle", "close")
 
 
 class Connection(NamedTuple):

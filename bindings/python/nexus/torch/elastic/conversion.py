@@ -8,8 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from nexus.torch.core.data import Position
-from nexus.torch.core.state import Record, SavedObjects, SavedVariables, Snapshot, TrainState
+from nexus.torch.core.data import Position, Rota
+from nexus.torch.core.state import Record, SavedClock, SavedObjects, SavedVariables, Snapshot, TrainState
 from nexus.torch.core.state.revision import Revision
 from nexus.torch.core.state.schedules import Resizing
 from nexus.torch.elastic.batches import UNKNOWN_ORDER, LeasedBatches, StreamBatches
@@ -98,8 +98,12 @@ def convert(
         total_steps: The steps of the whole training, if a trainer tells them.
     """
     assert saved.schedule
+    if saved.clock and not saved.clock.processes:
+        return _convert_clock(saved, saved.clock, batches)
     former_processes = saved.schedule.width
     batches_per_process = (saved.batches or 0) + saved.since
+    if saved.clock:  # the trainer has counted the steps of all ranks
+        former_processes, batches_per_process = saved.clock.processes, saved.clock.steps
     position = _find_position(saved) if saved.position else Position(0)
     is_data_shared = batches is not None or bool(saved.deals)
     data_scale = former_processes if is_data_shared else 1
@@ -126,7 +130,6 @@ def convert(
         reached_units = units if position.ended else batches_given
         done_units = min(reached_units, units, progress)
 
-    variables = _convert_variables(saved)
     rates = saved.schedule.rates
     settings = saved.settings
     scheduler_steps = resizing.convert_scheduler_steps(done_units / max(batches_per_process, 1))
@@ -135,20 +138,51 @@ def convert(
         settings = train_state.settings
 
     record = EpochRecord(
-        number=epoch,
-        progress=progress - done_units,
-        steps=saved.steps,
-        rates=rates,
-        variables=variables,
+        epoch, progress - done_units, saved.steps, rates, batches_given=batches_given, settings=settings
+    )
+    return _complete(replace(record, claims={} if saved.deals else None), saved, position, batches, done_units)
+
+
+def _convert_clock(saved: Snapshot, clock: SavedClock, batches: LeasedBatches | StreamBatches | None) -> Conversion:
+    """Converts the state of a script that has made the steps of all ranks, so that its schedulers stay as they are.
+
+    With leases, a rank takes a record's state at the beginning of an epoch. This state is from a later place, so the
+    record gets no clock, and each script skips through all steps.
+    """
+    assert saved.schedule
+    position = _find_position(saved) if saved.position else Position(0)
+    rota = Rota.from_dict(clock.rota or {})
+    reached = max(clock.position, min(rota.trained_end, clock.length or rota.trained_end))
+    record = EpochRecord(position.epoch, clock.batches, clock.steps, saved.schedule.rates, settings=saved.settings)
+    done_units = 0
+    if batches:
+        done_units = reached * len(batches) // (clock.length or len(batches))
+        record.progress = (
+            (clock.batches + position.pending_batches - clock.position) * len(batches) // (clock.length or len(batches))
+        )
+    else:
+        is_at_batch = not (clock.is_after_loop or position.ended)
+        record = replace(record, batches_given=reached, claims={}, clock=clock if is_at_batch else None)
+    return _complete(record, saved, position, batches, done_units)
+
+
+def _complete(
+    record: EpochRecord,
+    saved: Snapshot,
+    position: Position,
+    batches: LeasedBatches | StreamBatches | None,
+    done_units: int,
+) -> Conversion:
+    record = replace(
+        record,
+        variables=_convert_variables(saved),
         order_checksum=UNKNOWN_ORDER,
-        batches_given=batches_given,
         has_ended=position.ended,
         rank=NO_RANK,
         has_large_state=True,
         unfrozen=saved.unfrozen,
-        claims={} if saved.deals else None,
-        settings=settings,
     )
+    units = len(batches) if batches else 0
     if batches:
         record.batching = batches.batching
         record.data_checksum = batches.identity

@@ -54,7 +54,7 @@ class DataCheck:
             log.warning("%s", text)
 
     def compare_data(self) -> None:
-        """Fails if this rank has other samples than the record describes. Another order gives a warning."""
+        """Fails if this rank has other samples than the record describes, or has them in another order."""
         record = self._record
         fingerprint = [len(self._batches), *record.fingerprint[1:]] if self._can_cut else record.fingerprint
         if difference := self._batches.compare(record.data_checksum, fingerprint):
@@ -63,9 +63,7 @@ class DataCheck:
                 text += f". With gang.elastic any rank must be able to train any batch: {GIVE_ALL_DATA_ADVICE}"
                 if fingerprint[:1] != [len(self._batches)]:
                     text += f". {_CUT_ADVICE if record.batching else _RELEASE_ADVICE}"
-            if difference.kind is not DifferenceKind.ORDER:
-                self._fail(text)
-            self._warn(text)
+            self._fail(text)
         if self._can_cut:
             self._compare_batches()
 

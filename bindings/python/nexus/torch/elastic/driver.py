@@ -6,10 +6,11 @@ import os
 from collections.abc import Callable, Generator
 from contextlib import ExitStack
 from itertools import repeat
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, NoReturn
 
 import torch
 
+from nexus.elastic import Rank0
 from nexus.errors import Invalid
 from nexus.group import Group
 from nexus.torch.core import driver, start
@@ -18,21 +19,24 @@ from nexus.torch.core.data.duplicates import DuplicateBatchCheck
 from nexus.torch.core.exchange import count_elements
 from nexus.torch.core.rank import RESUMED, Refusal, activity, ending, is_job_ending, log, replica
 from nexus.torch.core.rank.stop_signal import StopSignal, exit_by_stop_signal
-from nexus.torch.core.state import SavedVariables, Snapshot, TrainState
+from nexus.torch.core.state import SavedClock, SavedVariables, Snapshot, TrainState
 from nexus.torch.core.state.revision import warn_of_early_end
 from nexus.torch.elastic import conversion
 from nexus.torch.elastic.batches import LeasedBatches, StreamBatches, describe_stream, divide_steps
+from nexus.torch.elastic.clocked import ClockedEpoch, ScriptClock
 from nexus.torch.elastic.epoch_record import NO_RANK, EpochRecord
 from nexus.torch.elastic.epochs import Epoch, GroupEpoch
 from nexus.torch.elastic.learner import Cycle, ElasticLearner
 from nexus.torch.elastic.member import GroupMember
 from nexus.torch.elastic.participant import Participant
 from nexus.torch.elastic.rates import GroupLearningRates
+from nexus.torch.elastic.recorded_rates import convert_counts
 from nexus.torch.elastic.step_counter import StepCounter
 from nexus.torch.elastic.units import Batching
-from nexus.torch.elastic.unleased import UnleasedEpochs
+from nexus.torch.elastic.unleased import OwnSteps, SharedEpochs
 
 _STDERR_DESCRIPTOR = 2
+_RATE_MAX = 1e15
 _UNSEEN_STEPS = (
     "the weights have changed, but Nexus has seen no step with a batch, so each rank has trained alone "
     "and the job has no model. Give diloco the optimizer and the loader that the loop uses, and call "
@@ -63,6 +67,8 @@ class ElasticLoop(driver.Loop):
 
     _driver: ElasticDriver
     has_leases = True  # without them, any ``run.merge`` may be the end of the training
+    has_one_clock = False  # the script makes the steps of all ranks, and its loop seeds the generators
+    is_behind = False  # it has the group's state, and still skips to the group's step
 
     def start(self) -> None:
         """Lets a rank that joins a running training begin in the newest epoch of the other ranks.
@@ -75,8 +81,9 @@ class ElasticLoop(driver.Loop):
     def finish(self) -> None:
         self._driver.skip_to_end()
 
-    def on_scheduler_found(self, scheduler: Any) -> None:
-        """Is called for each scheduler that follows the progress of the group from now on."""
+    def estimate_total(self) -> float:
+        """Returns the batches of the whole training, if the script's schedulers tell them, and otherwise 0."""
+        return 0
 
     def on_optimizer_step(self) -> None:
         """Is called after an optimizer has made a step."""
@@ -118,9 +125,7 @@ class ElasticDriver(driver.JobDriver):
         self._epoch_batches: LeasedBatches | StreamBatches | None = None  # the last result of ``prepare_batches``
         self._step_context = ExitStack()  # closing it ends the current step of a framework
         super().__init__(group, options, train_state, make_loop)
-        self.rates = GroupLearningRates(
-            train_state, self.counter, lambda: self._member.progress, self.loop.on_scheduler_found
-        )
+        self.rates = GroupLearningRates(train_state, self.counter, lambda: self._member.progress)
         # The rank notices the signal in any case: a ``break`` of the script after it must not end the epoch for all.
         self.stop_signal = StopSignal(self._on_stop_signal, wraps_script=True)
         self.stop_signal.install()
@@ -143,7 +148,7 @@ class ElasticDriver(driver.JobDriver):
         # A resumed script sees the saved weights before it trains. It gets the base only when it has its data.
         if RESUMED and (path := self._learner.connection.timeline.find_newest_checkpoint()):
             self._learner.model.load_checkpoint(path)
-        start.seed_attempt(self._script_seed, self.rank, self.attempt)
+        self.seed_attempt()
         ending.call_at_exit(
             self.group,
             lambda: self._end_script(self._finish_at_exit),
@@ -151,6 +156,10 @@ class ElasticDriver(driver.JobDriver):
         )
         if replica.size == 1:
             ending.call_at_any_exit(self._learner.drain_after_error)
+
+    def seed_attempt(self) -> None:
+        if not self.loop.has_one_clock:
+            start.seed_attempt(self._script_seed, self.rank, self.attempt)
 
     def _on_stop_signal(self) -> None:
         if replica.process != 0:
@@ -181,7 +190,7 @@ class ElasticDriver(driver.JobDriver):
     def on_timeline_entered(self) -> None:
         """Prepares the training in a new timeline. A late rank warms up its optimizer."""
         if torch.initial_seed() == self._script_seed:  # the script has seeded the generators again
-            start.seed_attempt(self._script_seed, self.rank, self.attempt)
+            self.seed_attempt()
         progress = self._participant.status.progress
         if not progress:
             return
@@ -241,19 +250,23 @@ class ElasticDriver(driver.JobDriver):
         return self.is_attached and self._member.is_catching_up
 
     @property
+    def is_replaying(self) -> bool:
+        return self.is_catching_up or self.loop.is_behind
+
+    @property
     def is_void(self) -> bool:
         """Whether the current batch does not count, so that the model will not keep its step."""
-        return self.is_catching_up or (self.counter.has_batch and self.counter.is_void)
+        return self.is_replaying or (self.counter.has_batch and self.counter.is_void)
 
     @property
     def total(self) -> int | None:
         """The batches of the whole training, if a framework or a scheduler tells them."""
-        return int(self._total_steps) or self.rates.total
+        return int(self._total_steps) or self.rates.total or round(self.loop.estimate_total()) or None
 
     def report(self, values: dict[str, float]) -> None:
         """Sends metrics to the job, unless they come from a batch that does not count, as while a rank catches up."""
         # A framework also tests the model in a void batch, and these results count.
-        is_ignored = self.is_catching_up if self.loop.is_framework else self.is_void
+        is_ignored = self.is_replaying if self.loop.is_framework or self.loop.has_one_clock else self.is_void
         if not is_ignored:
             self.group.report(self._participant.status.progress if self.has_entered else 0, **values)
 
@@ -341,24 +354,67 @@ class ElasticDriver(driver.JobDriver):
     ) -> GroupEpoch:
         return GroupEpoch(self._member, batches, epoch, variables, on_replayed)
 
+    def make_clocked_epoch(
+        self,
+        batches: LeasedBatches | StreamBatches,
+        epoch: int,
+        variables: SavedVariables,
+        on_replayed: Callable[[EpochRecord], None],
+        clock: ScriptClock,
+        saved: SavedClock,
+        block: int,
+    ) -> ClockedEpoch:
+        return ClockedEpoch(self._member, batches, epoch, variables, on_replayed, clock, saved, block)
+
+    def load_rates(self, record: EpochRecord, ratio: float, has_own_steps: bool) -> None:
+        """Gives a late script the schedulers of a record, whose writer makes ``1 / ratio`` steps for each of its own.
+
+        With ``has_own_steps`` it keeps its own, if any of them steps within epochs.
+        """
+        self.rates.find_schedulers()
+        if not (has_own_steps and (not self.loop.has_leases or convert_counts(record, 1, self.rates.periods))):
+            self._member.recorded_rates.load(record, ratio)
+            self._member.recorded_rates.end_epoch()
+
+    def follow_rank_0(self, position: float, rate: float) -> Rank0:
+        return self._learner.coordinator.follow(position, rate if 0 <= rate <= _RATE_MAX else 0)
+
+    def end_with_rank_0(self) -> NoReturn:
+        """Ends a script that trains on although rank 0 has ended, whose model is the result of the job."""
+        log.info("rank 0 has ended the training, so rank %d ends too", self.rank)
+        self._learner.give_up()
+        raise SystemExit(0)
+
     def make_duplicate_check(self) -> DuplicateBatchCheck:
         return DuplicateBatchCheck(self.group, self.train_state, lambda: self._participant.timeline)
 
     def describe_stream(self, loader: Any) -> Batching:
         return describe_stream(loader)
 
-    def make_unleased_epochs(
+    def make_shared_epochs(
         self,
         batching: Batching,
-        read_variables: Callable[[], SavedVariables],
+        describe: Callable[[int], tuple[SavedVariables, SavedClock | None]],
         on_replayed: Callable[[EpochRecord], None],
-    ) -> UnleasedEpochs:
-        return UnleasedEpochs(self._member, batching, self.make_duplicate_check(), read_variables, on_replayed)
+    ) -> SharedEpochs:
+        return SharedEpochs(self._member, batching, describe, on_replayed)
+
+    def make_own_steps(self, read_variables: Callable[[], SavedVariables]) -> OwnSteps:
+        return OwnSteps(self._member, self.make_duplicate_check(), read_variables)
+
+    @property
+    def newest_record(self) -> EpochRecord | None:
+        return self._participant.record
+
+    @property
+    def order_seed(self) -> int:
+        """The seed of the order of the data: that of the group, or before there is one, what this rank proposes."""
+        status = self._participant.status
+        return status.seed if status.timeline else self.seed
 
     def preview(self, batches: LeasedBatches | StreamBatches, epoch: int) -> Generator[list[Any], None, None]:
         """Yields all steps of an epoch without leases, for an iteration that may only test the model."""
-        status = self._participant.status
-        batches.seed = status.seed if status.timeline else self.seed
+        batches.seed = self.order_seed
         return batches.load(divide_steps(epoch, batches.steps))
 
     def enter_timeline(self) -> GroupEntry:
@@ -445,6 +501,8 @@ class ElasticDriver(driver.JobDriver):
             raise Invalid(
                 f"the script of rank {self.rank} has ended after SIGTERM, so the training does not count as finished"
             )
+        if not self.is_finished:
+            self.loop.end_script()
         self._learner.merge_at_exit()
         self._leave_group()
         self._learner.coordinator.close()

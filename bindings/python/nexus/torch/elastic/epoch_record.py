@@ -6,7 +6,17 @@ import zlib
 from dataclasses import dataclass, field, replace
 
 from nexus.torch.core.rank import Refusal
-from nexus.torch.core.state import Record, SavedObjects, SavedRates, SavedUnfrozen, SavedVariables, State, pack, unpack
+from nexus.torch.core.state import (
+    Record,
+    SavedClock,
+    SavedObjects,
+    SavedRates,
+    SavedUnfrozen,
+    SavedVariables,
+    State,
+    pack,
+    unpack,
+)
 from nexus.torch.core.state.snapshots import Settings
 from nexus.torch.elastic.units import Batching
 
@@ -44,6 +54,7 @@ class EpochRecord(Record):
         claims: If the ranks share a stream, the first batch of the latest claim of each rank.
         settings: The settings with which the script that has made ``rates`` has begun.
         batching: The size of the writer's steps, and the unit in which ``progress`` counts.
+        clock: Where the script had ``rates`` and ``variables``, if it makes the steps of all ranks.
     """
 
     KEYS = {
@@ -75,6 +86,7 @@ class EpochRecord(Record):
     claims: dict[int, int] | None = None
     settings: Settings | None = None
     batching: Batching | None = None
+    clock: SavedClock | None = None
 
     def is_past(self, epoch: int) -> bool:
         """Returns whether the writer of this record has finished the given epoch."""

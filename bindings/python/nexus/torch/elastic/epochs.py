@@ -26,10 +26,13 @@ from nexus.torch.elastic.units import Batching, Credit, Grid
 
 #: A rank fills an epoch with void steps up to this number of steps, to learn how the script calls its schedulers.
 _VOID_STEPS_MAX = 3
+LAST_BATCHES = "other ranks have the last batches of the epoch"
 
 
 class GroupEpoch:
     """One epoch that all ranks train together. It gives this rank the batches that the coordinator leases to it."""
+
+    _end_reason = "the coordinator has not ended the epoch"
 
     def __init__(
         self,
@@ -57,6 +60,7 @@ class GroupEpoch:
         self._variables = variables
         self._on_replayed = on_replayed
         self._planned_epochs = total_steps / len(batches)
+        self._units = batches.steps
         self._leases = self._make_queue(batches.steps)
         self._timeline = 0  # the timeline in which the epoch was opened
         self._steps_made = 0  # by this rank in this epoch, void steps included
@@ -70,6 +74,10 @@ class GroupEpoch:
         """Whether the group has ended this epoch, or has begun a later epoch."""
         status = self._participant.status
         return max(status.passes, status.note_pass) > self.number
+
+    def is_open_at_coordinator(self) -> bool:
+        self._participant.read_status()
+        return not self.is_over
 
     @property
     def progress(self) -> int:
@@ -144,6 +152,9 @@ class GroupEpoch:
             batching=replace(self._member.propose_batching(batches.batching), epochs=self._planned_epochs),
         )
 
+    def _leave_pass(self) -> None:
+        self._learner.coordinator.end_pass(self.number)
+
     def _begin_at_coordinator(self) -> None:
         """Asks the coordinator to begin the epoch, and waits for that. The first rank's record counts."""
         learner = self._learner
@@ -167,10 +178,14 @@ class GroupEpoch:
         if self._proposed_record:
             check.compare_plans(self._proposed_record)
         member.adopt_batching(self._batches.batching, record)
-        self._leases = self._make_queue(self._use_units(record.batching))
+        self._units = self._use_units(record.batching)
+        self._leases = self._make_queue(self._units)
         self.origin = self._counter.scale.to_own(record.progress)
-        member.finish_catching_up(record if member.is_catching_up else None)
-        member.recorded_rates.load(record, check.step_ratio)
+        self._take_state(record, check.step_ratio)
+
+    def _take_state(self, record: EpochRecord, step_ratio: float) -> None:
+        self._member.finish_catching_up(record if self._member.is_catching_up else None)
+        self._member.recorded_rates.load(record, step_ratio)
         self._rates.begin_epoch(self.origin, len(self._batches))
 
     def count_unleased_step(self, batches_given: int, is_unchanged: bool) -> None:
@@ -196,9 +211,7 @@ class GroupEpoch:
         while not self.is_over and not self._leases.fill():
             # The epoch cannot end without the batches whose gradients are only accumulated so far.
             self._learner.report_trained()
-            self._learner.wait_until(
-                lambda _: self.is_over or self._leases.fill(), "other ranks have the last batches of the epoch"
-            )
+            self._learner.wait_until(lambda _: self.is_over or self._leases.fill(), LAST_BATCHES)
             if self._timeline != self._participant.timeline:
                 self.open()
         return not self.is_over
@@ -210,6 +223,7 @@ class GroupEpoch:
             activity.begin_steps()
             with closing(batches.load(self._leases)) as loaded:
                 for step_batches in loaded:
+                    self._leases.starts.popleft()
                     self._counter.begin_batch(self._leases.steps.popleft())
                     yield step_batches
                     self._end_batch()
@@ -258,8 +272,8 @@ class GroupEpoch:
             return
         learner.report_trained()
         if not self.is_over:
-            learner.coordinator.end_pass(self.number)
-        learner.wait_until(lambda _: self.is_over, "the coordinator has not ended the epoch")
+            self._leave_pass()
+        learner.wait_until(lambda _: self.is_over, self._end_reason)
         learner.require_timeline(self._timeline)
         learner.use_base(Cycle.AWAIT, may_lag=True)
         self._has_merged_at_end = True

@@ -359,6 +359,11 @@ class ElasticLearner:
             )
             self.merge()
 
+    def give_up(self) -> None:
+        """Ends this rank's training without a last merge or checkpoint."""
+        self._rounds.wait_for_merges()
+        self._stage = _Stage.FINISHED
+
     def stop_training(self) -> Status:
         """Finishes the training, and returns the last status for :meth:`leave`. Raises another rank's refusal."""
         status = self.participant.read_status()

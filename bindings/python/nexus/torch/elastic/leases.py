@@ -15,6 +15,7 @@ class LeaseQueue:
 
     Attributes:
         steps: For each step that a loader has taken and not given to the loop yet, the credits of each process.
+        starts: For each of these its first sample, or 0 if it belongs to an earlier epoch.
     """
 
     def __init__(
@@ -34,6 +35,7 @@ class LeaseQueue:
         self._queued_samples = 0
         self._trained_samples = 0  # at the beginning of the epoch, before they were leased
         self.steps: deque[list[list[Credit]]] = deque()
+        self.starts: deque[int] = deque()
 
     def _count_samples(self, span: Span) -> int:
         """Returns the samples of a span. The last unit of the data counts as a whole one."""
@@ -93,10 +95,13 @@ class LeaseQueue:
         Only the first step of an iterator accepts too few: then some processes repeat the samples of others.
         """
         self.steps.clear()
+        self.starts.clear()
         is_first = True
         while self._fill_and_skip(replica.size) and (is_first or self._has_steps(replica.size)):
             is_first = False
             taken = [self._take(self._step) for _ in range(replica.size) if self._spans]
             self.steps.append([credits for _, credits in taken])
+            first = taken[0][0][0]
+            self.starts.append(first.start if first.epoch == self._epoch else 0)
             spans, _ = taken[replica.process % len(taken)]
             yield spans

@@ -90,17 +90,10 @@ class GroupLearningRates:
         scheduler_progress: The progress of the group to which the schedulers have been advanced.
     """
 
-    def __init__(
-        self,
-        train_state: TrainState,
-        counter: StepCounter,
-        get_progress: Callable[[], int],
-        on_found: Callable[[Any], None] = lambda _: None,
-    ):
+    def __init__(self, train_state: TrainState, counter: StepCounter, get_progress: Callable[[], int]):
         self._train_state = train_state
         self._counter = counter
         self._get_progress = get_progress
-        self._on_found = on_found
         self._calls: WeakKeyDictionary[Any, _SchedulerCalls] = WeakKeyDictionary()
         self._epoch_origin: int | None = None  # the progress at which the epoch began; None between epochs
         self._epoch_end: int | None = None  # the progress at which it ends, if that is known
@@ -141,7 +134,6 @@ class GroupLearningRates:
         self._train_state.invalidate_search()
         for scheduler in self.schedulers:
             self._calls.setdefault(scheduler, _SchedulerCalls())
-            self._on_found(scheduler)
 
     def should_intercept(self, scheduler: Any) -> bool:
         """Returns whether a call of the scheduler's ``step()`` must be replaced by :meth:`step`.
@@ -345,19 +337,23 @@ class GroupLearningRates:
         """Cancels the warm-up, for optimizers that have got a saved state after all."""
         self._warm_up_steps_done = {}
 
-    def lower_for_warm_up(self, optimizer: Any) -> None:
-        """Scales the learning rates of an optimizer down for its next step, if it is in its linear warm-up."""
+    def lower_for_warm_up(self, optimizer: Any, share: float = 1, total: float = 0) -> None:
+        """Scales the learning rates of an optimizer down for its next step, if it is in its linear warm-up.
+
+        Args:
+            share: The step gets at most this share of the rates.
+            total: The batches of the whole training, if only the caller knows them.
+        """
         next_step = self._warm_up_steps_done.get(id(optimizer), WARM_UP_STEPS) + 1
-        if next_step >= WARM_UP_STEPS or self._counter.is_void:
-            return
-        total_batches = self._framework_total or self.total or math.inf
-        warm_up_length = min(WARM_UP_STEPS, WARM_UP_SHARE * total_batches / replica.size)
-        if next_step >= warm_up_length:
+        if next_step < WARM_UP_STEPS:
+            total_batches = self._framework_total or total or self.total or math.inf
+            share = min(share, next_step / min(WARM_UP_STEPS, WARM_UP_SHARE * total_batches / replica.size))
+        if share >= 1 or self._counter.is_void:
             return
         for group in optimizer.param_groups:
             script_rate = group.get("lr")
             if script_rate is not None:
-                group["lr"] = script_rate * next_step / warm_up_length
+                group["lr"] = script_rate * share
                 self._lowered_rates.append(_LoweredRate(optimizer, group, script_rate, group["lr"]))
 
     def restore_after_step(self, has_stepped: bool) -> None:
@@ -365,6 +361,6 @@ class GroupLearningRates:
         for optimizer, group, script_rate, lowered_rate in self._lowered_rates:
             if group["lr"] is lowered_rate:
                 group["lr"] = script_rate
-            if has_stepped and group is optimizer.param_groups[0]:  # once for each optimizer
+            if has_stepped and group is optimizer.param_groups[0] and id(optimizer) in self._warm_up_steps_done:
                 self._warm_up_steps_done[id(optimizer)] += 1
         self._lowered_rates = []

@@ -25,10 +25,10 @@ def convert_counts(record: EpochRecord, ratio: float, periods: list[int]) -> lis
         ratio: The steps of this rank for each step of the writer.
         periods: As in the record, for this rank. A period that one side does not know is taken to be that of the other.
     """
-    assert record.batching
+    written_periods = record.batching.periods if record.batching else []
     counts = []
     is_converted = False
-    for state, own, written in zip(record.rates.states, periods, record.batching.periods or [0] * len(periods)):
+    for state, own, written in zip(record.rates.states, periods, written_periods or [0] * len(periods)):
         count = count_steps(state)
         if count and (written or count > record.number + 1):
             count = round(count * ratio * (written / own if written and own else 1))

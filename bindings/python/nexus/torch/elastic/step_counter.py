@@ -60,6 +60,7 @@ class StepCounter:
         self.batches_per_update = 1
         self._batches_since_update = 0
         self._pending: list[list[Credit]] = []  # the credits of each pending batch of each process
+        self._unused_batches = 0
         self._clock_start: float | None = None  # None: the rank has done other things since its last batch
 
     @property
@@ -97,9 +98,14 @@ class StepCounter:
 
     def take_pending(self) -> list[list[Credit]]:
         """Returns the credits of each pending batch, and forgets these batches."""
-        pending = self._pending
-        self._pending = []
+        taken = max(len(self._pending) - self._unused_batches * replica.size, 0)
+        pending, self._pending = self._pending[:taken], self._pending[taken:]
+        self._unused_batches = 0
         return pending
+
+    def hold_back(self, batches: int) -> None:
+        """Lets the next ``take_pending`` leave out the latest batches, because a prefetcher still has them."""
+        self._unused_batches = batches
 
     def begin_step(self, is_catching_up: bool) -> None:
         """Counts a step that begins outside any batch. It is no real training while a late rank is catching up."""

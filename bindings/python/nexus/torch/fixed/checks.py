@@ -42,6 +42,7 @@ class ConsistencyChecks:
         self._group = group
         self._train_state = train_state
         self.same_rates = False
+        self.digest_of_rank_0: Digest | None = None  # Of the last exchange.
         # The ranks had equal learning rates in the last exchange, and this rank was restarted since then.
         self._expects_same_rates = False
 
@@ -72,6 +73,12 @@ class ConsistencyChecks:
             raise ending.DifferentWeights(
                 "the ranks have loaded or set different weights after the call of diloco. Load the same "
                 "weights on all ranks, or set them before that call: then all ranks get those of rank 0"
+            )
+        self.digest_of_rank_0 = digests.get(0)
+        if len({digest.block for digest in digests.values()} - {0, 1}) > 1:
+            raise ending.Refusal(
+                "the first steps of the ranks have different numbers of batches, so they cannot share the data: let "
+                "all ranks of a fixed job accumulate equally"
             )
         self.same_rates = len({digest.rates for digest in digests.values()}) == 1
         expects_same_rates = self._expects_same_rates

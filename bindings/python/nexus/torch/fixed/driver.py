@@ -29,9 +29,12 @@ from nexus.torch.core.state.revision import warn_of_early_end
 from nexus.torch.core.state.schedules import Resizing
 from nexus.torch.core.state.snapshots import SavedSchedule, Settings
 from nexus.torch.fixed.checkpoints import count_batches
+from nexus.torch.fixed.exchange import Digest
 from nexus.torch.fixed.interval import resize_interval_state
 from nexus.torch.fixed.learner import FixedLearner
 from nexus.torch.legacy import RELEASE_0_4
+
+__all__ = ["Digest", "FixedDriver", "FixedLoop"]
 
 
 class FixedLoop(driver.Loop):
@@ -63,6 +66,24 @@ class FixedLoop(driver.Loop):
     def offer_saving(self, local_tensors: TensorsByName) -> None:
         """Asks for a call of ``save_state`` after an exchange. The base lacks the values of ``local_tensors``."""
 
+    def count_steps(self) -> int:
+        """Returns the steps that the script has made."""
+        return self._driver.steps
+
+    def count_open_batches(self, has_stepped: bool) -> int:
+        """Returns how many batches the learner must count before a merge, to have as many as all other ranks."""
+        return int(has_stepped)
+
+    def estimate_total(self) -> float | None:
+        """Returns the batches that the learner will count in all, or 0. None if the script counts as the learner."""
+        return None
+
+    def fill_digest(self, digest: Digest) -> None:
+        """Adds what the ranks compare of their loops."""
+
+    def follow_rank_0(self, digest: Digest) -> None:
+        """Gets the digest of rank 0 after each exchange."""
+
     def restore_early(self) -> None:
         """Tells the loop that the script needs its restored state now, although its loop has not begun."""
 
@@ -76,11 +97,11 @@ class _PendingResize(NamedTuple):
     current_batches: int = 0
 
 
-def _resize_position(saved: Snapshot, schedule: SavedSchedule, process_count: int) -> _PendingResize:
+def _resize_position(saved: Snapshot, schedule: SavedSchedule, ratio: float) -> _PendingResize:
     """Converts the position in the data that a job of another size has saved, and drops accumulated gradients."""
     if saved.position:
         former = Position(*saved.position)
-        current = former.resize(schedule.width / process_count)
+        current = former.resize(ratio)
         saved.position = current.encode()
         saved.gradients = {}
         if not former.ended:
@@ -151,6 +172,8 @@ class FixedDriver(driver.JobDriver):
         self._scheduler_steps: list[int] | None = None
         # The steps of this job for each step of the former job.
         self._step_scale = 1.0
+        # The same for the batches that the script gets in an epoch.
+        self._script_ratio = 1.0
         super().__init__(group, options, train_state, make_loop)
 
     def _join(self) -> None:
@@ -163,7 +186,13 @@ class FixedDriver(driver.JobDriver):
             self._inherited = _InheritedState(learner.exchange.version, Snapshot.from_dict(saved.to_dict()))
         if saved and saved.schedule and saved.schedule.width != self._process_count:
             saved_data = resize_data(saved)
-            self._pending_resize = _resize_position(saved, saved.schedule, self._process_count)
+            self._pending_resize = _PendingResize(saved.schedule)
+            if not saved.clock:
+                self.resize_script(saved.schedule.width / self._process_count, saved)
+        if saved and saved.schedule and saved.clock and saved.clock.processes:
+            self._script_ratio = saved.clock.processes / replica.size
+            if self._script_ratio != 1:
+                self._pending_resize = _PendingResize(saved.schedule)
         seed = saved.division[0] if saved and saved.division else learner.exchange.seed
         self._data = DividedData(self.group, seed, saved_data, by_batch=not saved or saved.release >= RELEASE_0_4)
         # The script reaches a state from before the first exchange by itself.
@@ -179,6 +208,12 @@ class FixedDriver(driver.JobDriver):
             lambda: self._end_script(self._finish_at_exit),
             lambda: learner.batches_since_exchange > 0 or self._has_stepped,
         )
+
+    def resize_script(self, ratio: float, saved: Snapshot) -> None:
+        """Converts the position of a job of another size, whose script has got ``1 / ratio`` times the batches."""
+        if self._pending_resize and ratio != 1:
+            self._script_ratio = ratio
+            self._pending_resize = _resize_position(saved, self._pending_resize.schedule, ratio)
 
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
         super().attach(models, optimizers, total)
@@ -204,7 +239,7 @@ class FixedDriver(driver.JobDriver):
         assert self.saved
         former_total = self.saved.schedule.total if self.saved.schedule else 0
         former_settings = self.saved.settings or Settings(total=former_total)
-        has_steps_left = not self._total_steps or self.saved.steps < self._total_steps
+        has_steps_left = not self._total_steps or (self.saved.clock or self.saved).steps < self._total_steps
         return has_steps_left and (not has_ended or self.revision.is_longer(former_settings, self._step_scale))
 
     def _resize_counts(self) -> None:
@@ -221,6 +256,11 @@ class FixedDriver(driver.JobDriver):
         ratio = former.width / self._process_count
         former_steps = saved.steps
         former_batches = count_batches(saved)
+        if saved.clock:
+            self._resize_learner(saved, ratio)
+            ratio, former_steps, former_batches = self._script_ratio, saved.clock.steps, saved.clock.batches
+            if ratio == 1:
+                return
         has_data_position = bool(saved.position) or saved.framework is not None
         default_scale = ratio if has_data_position else 1
         # The first field of a stored position is the number of its epoch.
@@ -231,19 +271,24 @@ class FixedDriver(driver.JobDriver):
             resizing.align(former_batches, resize.former_batches, resize.current_batches)
         self._scheduler_steps = resizing.convert_scheduler_steps()
         self._step_scale = resizing.scale
-        saved.steps = round(former_steps * resizing.scale)
-        saved.same_rates = False
-        saved.total = 0.0
-        if saved.framework is not None:
-            saved.batches = saved.steps
+        steps = round(former_steps * resizing.scale)
+        if saved.clock:
+            saved.clock.steps, saved.clock.batches = steps, round(former_batches * resizing.scale)
         else:
-            saved.batches = round(former_batches * ratio) - saved.since
-        saved.interval = resize_interval_state(saved.interval, saved.batches)
+            self._resize_learner(saved, ratio, steps)
         for script_state in (saved.script, saved.at_step):
             if script_state:
                 resizing.convert_script_counters(script_state.variables, former_steps, former_batches)
         if self.rank == 0:
-            _log_resize(resize, self._process_count, former_steps, saved.steps)
+            _log_resize(resize, self._process_count, former_steps, steps)
+
+    def _resize_learner(self, saved: Snapshot, ratio: float, steps: int | None = None) -> None:
+        former_batches = count_batches(saved)
+        saved.steps = round(saved.steps * ratio) if steps is None else steps
+        saved.same_rates = False
+        saved.total = 0.0
+        saved.batches = saved.steps if saved.framework is not None else round(former_batches * ratio) - saved.since
+        saved.interval = resize_interval_state(saved.interval, saved.batches)
 
     @property
     def version(self) -> int:
@@ -269,8 +314,14 @@ class FixedDriver(driver.JobDriver):
 
     @property
     def total(self) -> float:
-        """The steps of the whole training if a framework has told them, and otherwise 0."""
-        return self._total_steps
+        """The steps of this rank in the whole training if a framework has told them, and otherwise 0."""
+        return self._total_steps and (self._expected_batches or self._total_steps)
+
+    def estimate_total(self) -> float | None:
+        return self.loop.estimate_total()
+
+    def fill_digest(self, digest: Digest) -> None:
+        self.loop.fill_digest(digest)
 
     @property
     def until_epoch_end(self) -> int:
@@ -283,7 +334,7 @@ class FixedDriver(driver.JobDriver):
     def report(self, values: dict[str, float]) -> None:
         """Reports the script's metrics for the current step to the job, unless the rank is catching up."""
         if not self.saved:
-            self.group.report(self.steps, **values)
+            self.group.report(self.loop.count_steps(), **values)
 
     def find_common_values(self, tensor: torch.Tensor) -> torch.Tensor | None:
         return self._learner.exchange.find_common(tensor)
@@ -306,6 +357,15 @@ class FixedDriver(driver.JobDriver):
         elif stream:
             stream.decide_dealing()
         return stream
+
+    @property
+    def has_different_streams(self) -> bool:
+        return replica.lead("the streams", lambda: self._data.has_different_streams)
+
+    def give_whole_stream(self, stream: Stream) -> None:
+        """Lets the loop take its turns in a stream itself."""
+        stream.give_all()
+        self._data.stop_watching()
 
     # ---- steps ----
 
@@ -379,8 +439,7 @@ class FixedDriver(driver.JobDriver):
         self.loop.restore_early()
         version_before = self.version
         self._has_paused = True
-        if self._has_stepped:
-            # The script has left its loop in the middle of this batch.
+        for _ in range(self.loop.count_open_batches(self._has_stepped)):
             self._count_batch()
         if not self.saved:
             self._learner.merge(may_lag)
@@ -392,6 +451,8 @@ class FixedDriver(driver.JobDriver):
             return
         if self.world > 1:
             self._saved_model_check.record_model_change()
+        if self.rank and (digest := self._learner.take_digest_of_rank_0()):
+            self.loop.follow_rank_0(digest)
         if self._learner.is_unsaved:
             self.loop.offer_saving(self._learner.find_local_tensors())
 
@@ -505,9 +566,10 @@ class FixedDriver(driver.JobDriver):
         return self._learner.has_loaded
 
     def _finish_at_exit(self) -> int:
-        """Ends the training when the script exits, without a last merge. Returns the number of trained parameters."""
+        """Ends the training when the script exits. Returns the number of trained parameters."""
         if not self._learner.has_loaded:
             self.loop.restore_early()
+            self.loop.end_script()
         self._end_training()
         return self._learner.count_parameters()
 

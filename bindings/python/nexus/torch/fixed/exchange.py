@@ -24,6 +24,8 @@ class Digest:
         weights: A checksum of the weights that the script has set, below 256. 0 if the script has set no weights.
         frozen: Only at the end: a checksum of the frozen parameters, if the training has changed any of them.
         sketch: Only at the end: a few numbers that summarize the weights. See ``sketch_weights``.
+        rate, position: If the script makes the steps of all ranks, its learning rate after so many batches.
+        block: Then also the batches in a turn of a rank, modulo 256.
     """
 
     finished: bool
@@ -31,6 +33,9 @@ class Digest:
     weights: int
     frozen: int = 0
     sketch: tuple[float, ...] = (0.0,) * 5
+    rate: float = 0.0
+    position: int = 0
+    block: int = 0
 
 
 class InnerOptimizer(NamedTuple):

@@ -92,6 +92,12 @@ class FixedLearnerOwner(Protocol):
     def can_rewind(self) -> bool:
         """Whether the state suits a job that resumes this job, although the script may be in an evaluation."""
 
+    def estimate_total(self) -> float | None:
+        """Returns ``total`` as the script's schedulers tell it, or None if they count the batches of this rank."""
+
+    def fill_digest(self, digest: Digest) -> None:
+        """Adds what the ranks compare of their loops."""
+
     def read_state(self, for_others: bool = False) -> State:
         """Returns a stored snapshot of this process. See ``ReadState``."""
 
@@ -329,6 +335,8 @@ class FixedLearner:
 
         Returns 0 if there is no such scheduler.
         """
+        if (total := self._owner.estimate_total()) is not None:
+            return total
         totals = []
         for scheduler in self._train_state.schedulers:
             scheduler_length = last_step(scheduler)
@@ -342,6 +350,7 @@ class FixedLearner:
     def _describe_cycle(self, is_closing: bool) -> Cycle:
         """Collects what the exchange must know about the batches since the last exchange."""
         digest = self._checks.make_digest(finished=False, weights_checksum=self._weight_watch.set_weights_checksum)
+        self._owner.fill_digest(digest)
         cycle = Cycle(digest, self.batches_since_exchange, self._weight_watch.is_set, is_closing)
         has_other_ranks = self._group.world_size > 1
         # This part takes time, so it happens ever more rarely.
@@ -408,6 +417,10 @@ class FixedLearner:
             self._weight_watch.begin(exchange.is_common)
         if exchange.learned_the_same:
             self._duplicate_check.warn()
+
+    def take_digest_of_rank_0(self) -> Digest | None:
+        """Returns what rank 0 has said in the exchange that has just ended. All processes must call this."""
+        return replica.lead("the digest", lambda: self._checks.digest_of_rank_0)
 
     # ---- the state of this rank ----
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable
+from dataclasses import dataclass
 from itertools import repeat
 from typing import Any, NamedTuple
 
@@ -12,13 +13,22 @@ from nexus.torch.core.data import EpochIterator, Position, Share, Stream, divisi
 from nexus.torch.core.driver import EpochLoop
 from nexus.torch.core.model import read_gradients
 from nexus.torch.core.rank import replica
-from nexus.torch.core.state import Snapshot, State
+from nexus.torch.core.state import Record, SavedClock, Snapshot, State
 from nexus.torch.fixed.driver import FixedDriver, FixedLoop
 
 #: The keys of a framework's position that are fields of a snapshot.
 _SNAPSHOT_FIELDS = ("trainer", "callbacks", "loop", "objects")
 #: The keys of a position that hold only for one start, and so are not saved.
 _TRANSIENT_KEYS = ("resumed", "reopened")
+
+
+@dataclass
+class _FrameworkCount(Record):
+    """The part of a framework's position that it has only if it counts the steps of all ranks."""
+
+    KEYS = {"global_step": "global_step"}
+
+    global_step: int | None = None
 
 
 class FrameworkLoop(FixedLoop):
@@ -54,7 +64,11 @@ class FrameworkLoop(FixedLoop):
                 position[key] = value
         if is_resuming:
             position.update(resumed=True, reopened=self._former_job_had_ended and not saved.ended)
-        if former_processes := self._driver.former_process_count:
+        if saved.clock:
+            # The framework counts the steps of all ranks, so only the processes of a rank change the size of a step.
+            if saved.clock.processes != replica.size:
+                position.update(resized=saved.clock.processes / replica.size, steps=saved.clock.steps)
+        elif former_processes := self._driver.former_process_count:
             position.update(resized=former_processes / self._driver.world / replica.size, steps=saved.steps)
         return position
 
@@ -65,6 +79,8 @@ class FrameworkLoop(FixedLoop):
         for key in _SNAPSHOT_FIELDS:
             if position.get(key) is not None:
                 vars(snapshot)[key] = position.pop(key)
+        if (steps := _FrameworkCount.from_dict(position).global_step) is not None:
+            snapshot.clock = SavedClock(steps, steps, processes=replica.size)
         snapshot.framework = position
         snapshot.ended = self._has_ended
 

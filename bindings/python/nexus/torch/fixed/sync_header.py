@@ -99,6 +99,9 @@ class SyncHeader(NamedTuple):
     fragments: Byte = 0
     fine_codec: Byte = 0  # For so many of ``policy.FINE_CODECS``, the rank's link has room in this closing exchange.
     period: Word = 0  # The batches in a step of the optimizer. It is 0 in a journal of release 0.5.0.
+    rate: Real = 0.0  # See Digest.
+    position: Word = 0
+    block: Byte = 0
 
     def with_final_digest(self, digest: Digest) -> SyncHeader:
         """Returns a copy of this header with the summaries of the frozen and trained weights, sent only at the end."""
@@ -113,10 +116,13 @@ class SyncHeader(NamedTuple):
             weights=self.weights,
             frozen=self.frozen,
             sketch=_SKETCH.unpack(self.sketch),
+            rate=self.rate,
+            position=self.position,
+            block=self.block,
         )
 
 
-#: The size of a row never changes. The bytes after the fields are room for later fields.
+#: The size of a row never changes. The fields fill it.
 ROW_BYTES = 120
 _FORMAT = "<" + "".join(hint.__metadata__[0] for hint in get_type_hints(SyncHeader, include_extras=True).values())
 _ROW = struct.Struct(f"{_FORMAT}{ROW_BYTES - struct.calcsize(_FORMAT)}x")

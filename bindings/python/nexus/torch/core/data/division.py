@@ -26,6 +26,11 @@ from nexus.torch.core.state import SavedData
 _WATCHED_BATCHES_MAX = 64
 #: The distance between the seeds of a stream in two processes of a rank, if the script has seeded them differently.
 _PROCESS_SEED_STRIDE = 1 << 24
+DIFFERENT_DATA_MESSAGE = (
+    "the ranks read different data, or the same data in another order, so they would repeat some samples and miss "
+    "others. Sort lists of files, as in sorted(glob(...)), and give each generator that the script makes a seed, as in "
+    "default_rng(0)"
+)
 GIVE_ALL_DATA_ADVICE = "give each rank all the data, because Nexus divides it; or remove gang.elastic"
 
 
@@ -149,6 +154,7 @@ class DividedData:
         # Only the first loader is the loader that the ranks have compared.
         self._has_divided = False
         self.deals_stream = saved.deals if saved else None
+        self.has_different_streams = False
 
         self._watched_stream: streams.Stream | None = None
         # For each of the first batches of that stream, whether the loop has trained on it.
@@ -264,6 +270,9 @@ class DividedData:
         if not self._watched_stream:
             self._watched_stream = stream
 
+    def stop_watching(self) -> None:
+        self._watched_stream = None
+
     @property
     def is_watching(self) -> bool:
         """Whether more batches are needed to see if the script divides a stream that Nexus has divided already."""
@@ -341,6 +350,7 @@ class DividedData:
         checksums = {row[0] for row in gather_durable(self._group, "streams", [checksum])}
         is_same_stream = len(checksums) == 1 and checksum != 0
         deals = always or is_same_stream
+        self.has_different_streams = len(checksums) > 1 and 0 not in checksums
         if self._group.rank != 0:
             return deals
 

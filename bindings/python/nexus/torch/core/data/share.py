@@ -7,7 +7,7 @@ by comparing their loaders.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -26,6 +26,7 @@ from nexus.torch.core.data.loaders import (
     samplers,
 )
 from nexus.torch.core.data.order import Order
+from nexus.torch.core.data.rota import Rota
 from nexus.torch.core.rank import Refusal, gather_durable, log, replica
 from nexus.torch.core.state import generators
 
@@ -97,7 +98,9 @@ class Share:
         # If the script has divided the data, this rank takes all of its own batches, and has no turns with others.
         self._turn = 0 if division.is_divided_by_script else rank
         self._turns = 1 if division.is_divided_by_script else world
+        self._is_divided_by_script = division.is_divided_by_script
         self._processes = processes
+        self._turns_of_rank = 1
         self._together = together if self._turns > 1 else 1
         self._has_workers = loader.num_workers > 0
         self._is_only_process = world * processes == 1
@@ -105,6 +108,8 @@ class Share:
         self._order: Order | None = None
         self.number = 0
         self.skipped = 0
+        self._script_length = 0  # If the script makes the steps of all ranks.
+        self._chosen: tuple[Iterable[int], Rota] | None = None
 
         if len(self._item_sampler) < self._turns * processes:
             unit = "samples" if self._items_are_samples else "batches"
@@ -133,12 +138,47 @@ class Share:
 
     def __len__(self) -> int:
         """Returns the number of batches that this process gets in an epoch, padded to be equal on all ranks."""
+        if self._script_length:
+            return self._script_length
         batches = self._count_batches(len(self._item_sampler))
         if self._batches_max:
             batches = min(batches, self._batches_max)
         batches_per_round = self._turns * self._processes * self._together
         rounds = divide_rounding_up(batches, batches_per_round)
         return int(rounds * self._together)
+
+    @property
+    def is_divided_by_script(self) -> bool:
+        return self._is_divided_by_script
+
+    def give_all(self) -> None:
+        """Lets this rank get the batches of all ranks."""
+        self._turn, self._turns, self._together = 0, 1, 1
+
+    def keep_length(self, length: int) -> Rota:
+        """Gives the loader back the length that it had. Returns this rank's turn among so many batches.
+
+        If the script has not divided its batches among the processes of the rank, each process has a turn.
+        """
+        self._script_length = length
+        self._turns_of_rank = self._processes if length >= self._count_batches(len(self._item_sampler)) else 1
+        return Rota(self._turns * self._turns_of_rank, self._turn * self._turns_of_rank)
+
+    def choose(self, positions: Iterable[int], rota: Rota) -> None:
+        """Lets the next iterator give the batches for these positions of the script's loop."""
+        self._chosen = positions, rota
+
+    def _take_position(self, order: Order, position: int, rota: Rota) -> list[Any]:
+        offset = position
+        if self._turns_of_rank > 1 and rota.block:
+            offset = (position - rota.origin) % rota.block
+        index = position + offset * (self._processes - 1) + replica.process % self._processes
+        return self._take_items(order, index % self.count(order, index, index + 1))
+
+    def take_first(self) -> Any:
+        """Returns the first batch of the epoch, as a loader without workers expects it from its sampler."""
+        take = self._take_items if self._script_length else self._take_own_items
+        return self.pack_for_loader(take(self.draw(), 0), worker_seed=None)
 
     def begin(self, number: int) -> None:
         """Prepares the epoch with this number. Its order is drawn when it is first needed."""
@@ -199,8 +239,9 @@ class Share:
         order = self.draw()
         first_index = self.skipped
         self.skipped = 0
-        for index in range(first_index, len(self)):
-            items = self._take_own_items(order, index)
+        positions, rota = self._chosen or (range(first_index, len(self)), None)
+        for index in positions:
+            items = self._take_position(order, index, rota) if rota else self._take_own_items(order, index)
             # The only process of a job has the same random numbers as without Nexus.
             worker_seed = None if self._is_only_process else hash((self._seed, self._process_id, self.number, index))
             yield self.pack_for_loader(items, worker_seed)
@@ -375,7 +416,7 @@ def _compare_ranks(fingerprints: list[Fingerprint], rank: int, has_distributed_s
         message = differences[other_rank].explain(f"rank {other_rank}", "rank 0")
         # A script that knows its rank may also have seeded its augmentation with the rank.
         is_unexplained_copy = kind is DifferenceKind.COPY and not has_distributed_sampler
-        if kind is DifferenceKind.SPLIT or is_unexplained_copy:
+        if kind is not DifferenceKind.COPY or is_unexplained_copy:
             raise Refusal(message)
         if rank == 0:
             log.warning("%s", message)
@@ -485,5 +526,5 @@ def agree(group: Group, loader: Any, seed: int, together: int = 1) -> Division:
     division.fingerprints = division.fingerprints[:1]
     if is_rank_0:
         batches = len(_make_share(base, rank=0, world=world, division=division, together=together))
-        log.info("%d ranks share the data: %d batches in each epoch instead of %d", world, batches, len(base))
+        log.info("%d ranks share the data: each trains %d of the %d batches of an epoch", world, batches, len(base))
     return division

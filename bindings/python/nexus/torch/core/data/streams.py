@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import chain, cycle, islice
 from typing import Any, NamedTuple
 
@@ -154,6 +154,10 @@ class Stream:
         if number:
             # The iterator that was opened for the comparison of the ranks belongs to epoch 0.
             self._opened.clear()
+
+    def give_all(self) -> None:
+        """Lets this rank get all batches, with the random numbers that the stream has on all ranks."""
+        self.turns = replace(self.turns, rank=0, world=1, fills_short_batch=replica.size > 1)
 
     def stop_dealing(self) -> None:
         """Stops dividing the dataset, so that this rank gets all batches. Loader workers see that in ``epoch``."""

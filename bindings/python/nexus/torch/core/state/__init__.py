@@ -17,6 +17,7 @@ from nexus.torch.core.state.packing import pack, unpack
 from nexus.torch.core.state.scheduler_length import last_step
 from nexus.torch.core.state.snapshots import (
     Record,
+    SavedClock,
     SavedData,
     SavedObjects,
     SavedRates,
@@ -45,6 +46,7 @@ __all__ = [
     "ModelIndex",
     "NamedState",
     "Record",
+    "SavedClock",
     "SavedData",
     "SavedObjects",
     "SavedRates",

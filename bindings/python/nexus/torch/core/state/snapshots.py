@@ -282,6 +282,30 @@ class SavedStep(Record):
 
 
 @dataclass
+class SavedClock(Record):
+    """Where a script is that makes the steps of all ranks. A state without it counts only the steps of its rank.
+
+    Attributes:
+        steps, batches: Of the whole training so far.
+        position: The batches that the loop has got in its epoch, or the steps of a loop without a loader.
+        length: The batches of an epoch as the script counts them, or 0 if unknown.
+        updates: The batches in which an optimizer has stepped.
+        is_after_loop: The script was not in a step, and its variables were not saved.
+        rota: In a fixed job, the stored form of a ``Rota``.
+        processes: For a framework, those of a rank, which make each step together. Otherwise 0.
+    """
+
+    steps: int = 0
+    batches: int = 0
+    position: int = 0
+    length: int = 0
+    updates: int = 0
+    is_after_loop: bool = False
+    rota: State | None = None
+    processes: int = 0
+
+
+@dataclass
 class SavedSchedule(Record):
     """What a job of another size needs to continue the learning rate schedule: see schedules.py.
 
@@ -348,6 +372,7 @@ class Snapshot(SavedTrainState, SavedData):
     gradients: TensorsByName | None = None
     is_over: bool | None = None
     script: SavedScript | None = None
+    clock: SavedClock | None = None
     # A loop without a loader adds these.
     early: State | None = None
     at_step: SavedStep | None = None

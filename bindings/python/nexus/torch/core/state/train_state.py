@@ -131,6 +131,9 @@ class TrainState:
         self.optimizers = list(optimizers)
         export.register_source(self)
 
+    def has_optimizer(self, optimizer: Any) -> bool:
+        return any(optimizer is known for known in self.optimizers)
+
     @property
     def models(self) -> Sequence[torch.nn.Module]:
         """The models that the script trains."""

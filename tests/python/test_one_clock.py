@@ -1,0 +1,125 @@
+"""The parts that let each rank run every step: whose turn it is, what a skipped step does, and the rate of rank 0."""
+
+import random
+from unittest import mock
+
+import pytest
+import torch
+from torch import nn
+
+from nexus.torch.auto.clock import Clock
+from nexus.torch.auto.discovered_state import DiscoveredState
+from nexus.torch.auto.skipping import Turn
+from nexus.torch.core.data import Rota
+from nexus.torch.core.state.first_rate import RateHistory
+
+
+def list_own(rota, length, start=0):
+    own = []
+    for position in range(start, length):
+        if rota.is_due(position, length, is_in_step=position % rota.block > 0):
+            rota.advance()
+            own.append(position)
+    return own
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_each_batch_has_one_turn_and_each_step_one_rank(seed):
+    chance = random.Random(seed)
+    turns, block, length = chance.randint(2, 5), chance.randint(1, 4), chance.randint(1, 60)
+    rotas = [Rota(turns, turn, block) for turn in range(turns)]
+    for rota in rotas:
+        rota.restart(0)
+    owners = {position: rota.turn for rota in rotas for position in list_own(rota, length)}
+    assert owners == {position: position // block % turns for position in range(length)}
+    assert {rota.complete(length) for rota in rotas} == {rotas[0].computed}  # so all ranks exchange together
+
+
+@pytest.mark.parametrize(
+    ("turns", "turn", "expected"), [(2, 1, [9, 10, 11]), (3, 0, [6, 7, 8]), (1, 0, [*range(6, 12)])]
+)
+def test_a_rank_that_takes_over_within_a_step_computes_that_step_whole(turns, turn, expected):
+    rota = Rota(2, 0, block=3, next_own=7, counted=4)
+    rota.take_over(turns, turn)
+    assert list_own(rota, 12, start=6) == expected
+
+
+class Script:
+    """A model whose calls are counted, under a clock."""
+
+    def __init__(self):
+        torch.manual_seed(0)
+        self.model = nn.Sequential(nn.Linear(4, 8), nn.BatchNorm1d(8), nn.Dropout(), nn.Linear(8, 2))
+        self.optimizer = torch.optim.AdamW(self.model.parameters(), 0.1)
+        self.scheduler = torch.optim.lr_scheduler.ExponentialLR(self.optimizer, 0.5)
+        self.calls = []
+        self.model[0].register_forward_hook(lambda *_: self.calls.append(1))
+        self.clock = Clock(DiscoveredState([self.optimizer], []), mock.Mock(before_step=lambda *_: True))
+        self.clock.watch_steps()
+        self.clock.skipper.install()
+
+    def train(self, turns, change=lambda x: x):
+        """Returns the loss of each step."""
+        losses = []
+        for x, y in self._give(turns):
+            self.optimizer.zero_grad()
+            loss = nn.functional.mse_loss(self.model(change(x)), y)
+            loss.backward()
+            assert nn.utils.clip_grad_norm_(self.model.parameters(), 1) > 0
+            assert all(parameter.grad is not None for parameter in self.model.parameters())
+            self.optimizer.step()
+            self.scheduler.step()
+            losses.append(loss.item())
+        return losses
+
+    def _give(self, turns):
+        for turn in turns:
+            if turn is Turn.SKIP:
+                yield self.clock.repeat()
+            else:
+                source = torch.Generator().manual_seed(self.clock.steps)
+                yield self.clock.give([torch.randn(6, size, generator=source) for size in (4, 2)], turn)
+            self.clock.end_batch()
+
+    def read(self):
+        floats = [tensor.tolist() for tensor in self.model.state_dict().values() if tensor.is_floating_point()]
+        return floats, torch.get_rng_state().tolist()
+
+
+@pytest.mark.parametrize(
+    ("turn", "change", "calls"),
+    [
+        (Turn.SKIP, lambda x: x, 1),
+        (Turn.SKIP, lambda x: x + torch.randn(4), 1),  # it gets the random numbers again
+        (Turn.SKIP, lambda x, steps=iter(range(9)): x + next(steps), 3),  # noqa: B008
+        (Turn.DRY, lambda x: x, 3),
+    ],
+)
+def test_the_step_of_another_rank_moves_only_the_clock(turn, change, calls):
+    script = Script()
+    losses = script.train([Turn.OWN], change)
+    before = script.read()
+    losses += script.train([turn, turn], change)
+    assert script.read() == before and len(script.calls) == calls and script.model[1].num_batches_tracked == 3
+    assert (script.clock.steps, script.clock.batches, script.scheduler.get_last_lr()) == (3, 3, [0.0125])
+    assert (len(set(losses)) == 1) == (calls == 1)
+
+
+def test_a_test_within_a_skipped_step_is_computed():
+    script = Script()
+    script.train([Turn.OWN])
+    script.clock.repeat()
+    with torch.no_grad():
+        first, second = (script.model.eval()(torch.full((6, 4), value)) for value in (1.0, 2.0))
+    assert len(script.calls) == 3 and not torch.equal(first, second)
+
+
+@pytest.mark.parametrize("has_formula", [False, True])
+def test_a_rank_takes_the_rate_of_rank_0(has_formula):
+    optimizer = torch.optim.SGD([nn.Parameter(torch.ones(1))], 1.0)
+    rates, group = RateHistory(DiscoveredState([optimizer], [])), optimizer.param_groups[0]
+    for step in range(20):
+        group["lr"] = 0.999**step if has_formula else group["lr"] * 0.999
+        rates.record(step)
+        rates.follow(step - 2, 0.999 ** (step - 2) * (0.1 if step >= 10 else 1))
+    assert group["lr"] == pytest.approx(0.1 * 0.999**19, rel=0.01)
