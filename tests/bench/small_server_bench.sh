@@ -13,9 +13,9 @@ torch.manual_seed(0)
 model = torch.nn.Linear(4472, 4472)  # 20 million parameters
 loader = torch.utils.data.DataLoader(torch.randn(3000, 4472), shuffle=True)
 optimizer = torch.optim.SGD(model.parameters(), lr=0.01)
-nexus.torch.diloco(model, optimizer, loader)
+run = nexus.torch.diloco(model, optimizer, loader)
 for x in loader:
-    end = time.monotonic() + 1
+    end = time.monotonic() + (0 if run.is_void else 1)
     optimizer.zero_grad()
     model(x).square().mean().backward()
     optimizer.step()

@@ -7,6 +7,7 @@ import json
 import os
 import sys
 import time
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import torch
@@ -71,7 +72,8 @@ def main(wanted: SimpleNamespace) -> None:
 
     clock = Clock(step_seconds)
     for batch, numbers in loader:
-        with clock:
+        is_skipped = run.is_void
+        with nullcontext() if is_skipped else clock:
             model.zero_grad(set_to_none=True)
             trained(batch).backward()
             train.clip_grad_norm_(dense, 1.0)
@@ -79,7 +81,7 @@ def main(wanted: SimpleNamespace) -> None:
                 model.embedding.weight.grad = model.embedding.weight.grad.to_sparse(1)
             for one in (*optimizers, *schedulers):
                 one.step()
-        if wanted.diaries and not run.replaying:
+        if wanted.diaries and not (is_skipped or run.replaying):
             note(wanted.diaries, cycle=run.version, samples=numbers.tolist())
     state = {name: whole(tensor) for name, tensor in model.state_dict().items()}
     if rank or run.process:

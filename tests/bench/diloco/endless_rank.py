@@ -20,11 +20,16 @@ def main(millions: float, every: int, step_seconds: float, sgd: bool) -> None:
     for parameter in model.parameters():
         parameter.grad = torch.randn_like(parameter)
     loader = torch.utils.data.DataLoader(range(100_000))
-    nexus.torch.diloco(model, optimizer, loader, every=every)
-    for step, _ in enumerate(loader):
+    run = nexus.torch.diloco(model, optimizer, loader, every=every)
+    step = 0
+    for _ in loader:
+        if run.is_void:  # The other rank computes this step.
+            optimizer.step()
+            continue
         began = time.monotonic()
         if step % every == 0:
             print("round", time.time(), flush=True)
+        step += 1
         optimizer.step()
         time.sleep(max(0.0, began + step_seconds - time.monotonic()))
 

@@ -39,6 +39,9 @@ def main(width: int, steps: int, step_seconds: float, every: int | None) -> None
     run = nexus.torch.diloco(model, optimizer, loader, every=every)
     pauses, times, ended, before = [], [], 0.0, 0
     for _ in loader:
+        if run.is_void:  # The other rank computes this step.
+            optimizer.step()
+            continue
         began = time.monotonic()
         if ended:
             pauses.append(began - ended)

@@ -7,6 +7,9 @@ import nexus.torch
 
 learner, loader = work.Learner(), torch.utils.data.DataLoader(range(100_000))
 options = {"every": work.SETTINGS["every"], "codec": "none"} if work.SETTINGS["is_equal"] else {}
-nexus.torch.diloco(learner.model, learner.optimizer, loader, **options)
+run = nexus.torch.diloco(learner.model, learner.optimizer, loader, **options)
 for _ in loader:
-    learner.step()
+    if run.is_void and run.steps:  # Another rank computes this step, so it gets no mark and no padding.
+        learner.optimizer.step()
+    else:
+        learner.step()

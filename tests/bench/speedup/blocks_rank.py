@@ -22,10 +22,10 @@ noise = torch.randn(2 * BLOCK)
 optimizer = torch.optim.SGD(model.parameters(), lr=1e-4)
 loader = torch.utils.data.DataLoader(torch.randint(BLOCK, (options.batches,)))
 pacer = pacing.Pacer(options, optimizer)
-nexus.torch.diloco(model, optimizer, loader)
+run = nexus.torch.diloco(model, optimizer, loader)
 scheduler = torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0, len(loader))
 for offset in loader:
-    with pacer.pad():
+    with pacer.pad(run):
         for weight in model.parameters():
             weight.grad = noise[offset : offset + BLOCK].view_as(weight)
     optimizer.step()

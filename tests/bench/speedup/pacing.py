@@ -14,6 +14,8 @@ from pathlib import Path
 
 import torch
 
+import nexus.torch
+
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--step-seconds", type=float, nargs="+", required=True, help="for each home")
@@ -56,7 +58,10 @@ class Pacer:
         self._file.write(json.dumps({"time": time.time(), **values}) + "\n")
 
     @contextlib.contextmanager
-    def pad(self) -> Iterator[None]:
+    def pad(self, run: nexus.torch.Run) -> Iterator[None]:
+        if run.is_void and run.steps:  # Each rank computes the first step, even if that is void.
+            yield
+            return
         due = time.monotonic() + self._seconds
         yield
         time.sleep(max(0.0, due - time.monotonic()))

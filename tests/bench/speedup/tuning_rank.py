@@ -30,12 +30,12 @@ training = make_training(
     batch_factor=options.batch_factors[pacing.find_home()],
 )
 pacer = pacing.Pacer(options, training.optimizer)
-nexus.torch.diloco(training.model, training.optimizer, training.loader)
+run = nexus.torch.diloco(training.model, training.optimizer, training.loader)
 scheduler = training.make_scheduler()
 for epoch in range(options.epochs):
     training.samples.epoch = epoch
     for batch in training.loader:
-        with pacer.pad():
+        with pacer.pad(run):
             training.compute_gradients(batch)
         training.optimizer.step()
         scheduler.step()
