@@ -313,6 +313,22 @@ def test_rows_after_the_snapshot_are_not_written_twice(rank, place, rows):
     assert Path("log.csv").read_text() == rows + "next\n"
 
 
+def test_a_log_that_the_catching_up_has_not_touched_is_cut_at_its_next_row(rank):
+    Path("old.csv").write_text("0\n")
+    FileGuard().mark_rows("epoch 1")
+    for name in ("old.csv", "new.csv", "other.csv"):
+        append(name, "1\n")
+    for _ in range(2):
+        rank.start()
+        guard = rank.catch_up(sees_other_model=False)
+        guard.release()
+        guard.cut_rows("epoch 1")
+        guard.mark_rows("epoch 1")
+        append("old.csv", "again\n")
+        append("new.csv", "again\n")
+    assert [Path(f"{name}.csv").read_text() for name in ("old", "new", "other")] == ["0\nagain\n", "again\n", "1\n"]
+
+
 @pytest.mark.parametrize("epochs", [1, 3])
 def test_a_best_model_is_kept_while_it_improves_in_each_epoch(rank, epochs):
     watch, saved = best_files.BestFiles(lambda: 100), SavedObjects()

@@ -121,7 +121,7 @@ steps_of() { "$nexus" job logs "$1" --rank 0 | grep -E '^(sample|end) '; }
 # check_trainer JOB SAMPLES: the job keeps at least so many samples that it had counted, and counts the others.
 check_trainer() {
     steps_of "$1" >said/now.txt
-    awk -v least="$2" '$1 == "sample" && $2 > 0 { exit !($4 >= least) }' said/now.txt ||
+    awk -v least="$2" '$1 == "sample" && $2 > 0 { exit !($2 >= least && $4 >= least) }' said/now.txt ||
         fail "$release: $1 begins anew: $(head said/now.txt)"
     expect 0 '^end counted 400 ' cat said/now.txt
 }
@@ -138,7 +138,9 @@ check_resume() {
     check_trainer "$elastic" 20
     # Only today's job has the model of the checkpoint at its first batch.
     expect 0 '^sample 0 counted [1-9]' head -1 said/now.txt
-    diff <(sed -n 2,3p said/resumed-13.txt) <(sed -n 2,3p said/now.txt) || fail "$release: $elastic has another position or other weights"
+    # It skips to its place with that batch.
+    diff <(sed -n 2,3p said/resumed-13.txt) <(grep -v '^sample 0 ' said/now.txt | sed -n 1,2p) ||
+        fail "$release: $elastic has another position or other weights"
 }
 
 # check_large_resume JOB [OPTION...]: its checkpoint has regions. The bulk gets the gradients of the one weight, so both must end equal.

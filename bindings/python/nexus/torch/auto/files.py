@@ -295,6 +295,7 @@ class FileGuard:
         self._has_blocked_save = False
         self._sees_other_model = False
         self._logs: set[str] = set()
+        self._uncut: dict[str, int] = {}
         if in_job():
             _find_folder().parent.mkdir(exist_ok=True)
             with suppress(FileExistsError), open(_find_folder().with_name("first"), "x") as file:
@@ -338,13 +339,16 @@ class FileGuard:
         """Notes the lengths of the script's files at the place of a snapshot, which ``str`` must identify."""
         if in_job() and not replica.process and not self._recorder:
             writes.flush_streams(_list_writing())
-            row_marks.add(_find_folder().with_name("rows"), str(place))
+            row_marks.add(_find_folder().with_name("rows"), str(place), self._uncut)
 
     def cut_rows(self, place: object) -> None:
         """After ``release``, removes the rows that came after a snapshot, because the script writes them again."""
         logs, self._logs = self._logs, set()
-        if logs and not replica.process:
-            row_marks.cut(_find_folder().with_name("rows"), str(place), logs)
-            for number, path in _list_writing().items():
-                if path in logs:
-                    os.lseek(number, 0, os.SEEK_END)
+        if replica.process or not in_job():
+            return
+        marks = _find_folder().with_name("rows")
+        row_marks.cut(marks, str(place), logs)
+        self._uncut = row_marks.cut_when_appended(marks, str(place), Path(os.environ["NEXUS_TASK_FILE"]))
+        for number, path in _list_writing().items() if logs else ():
+            if path in logs:
+                os.lseek(number, 0, os.SEEK_END)

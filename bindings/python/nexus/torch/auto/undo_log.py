@@ -6,7 +6,6 @@ complete before the change begins. A hard link keeps the content, so the size of
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import json
 import os
@@ -63,6 +62,8 @@ class UndoLog:
     @contextmanager
     def lock(self) -> Iterator[None]:
         """Excludes other processes, but not other threads."""
+        import fcntl  # Windows lacks it
+
         with open(self.folder.with_name("lock"), "a") as file:
             with suppress(OSError):  # The file system has no locks.
                 fcntl.lockf(file, fcntl.LOCK_EX)

@@ -7,7 +7,6 @@ get a wrapper that raises the event for them.
 from __future__ import annotations
 
 import enum
-import fcntl
 import functools
 import gc
 import importlib
@@ -114,12 +113,18 @@ def watch_safetensors() -> None:
             module.serialize_file = _announcing(module.serialize_file)
 
 
+def _read_flags(descriptor: int) -> int:
+    import fcntl  # Windows lacks it
+
+    return fcntl.fcntl(descriptor, fcntl.F_GETFL)
+
+
 def list_writing() -> dict[int, str]:
     """Returns the paths of the regular files that this process has open for writing, by descriptor."""
     paths = {}
     for descriptor, path in list_descriptors().items():
         with suppress(OSError):
-            if fcntl.fcntl(descriptor, fcntl.F_GETFL) & (os.O_WRONLY | os.O_RDWR) and os.path.isfile(path):
+            if _read_flags(descriptor) & (os.O_WRONLY | os.O_RDWR) and os.path.isfile(path):
                 paths[descriptor] = path
     return paths
 
@@ -129,7 +134,7 @@ def flush_streams(descriptors: Collection[int]) -> set[int]:
     streams = set()
     for descriptor in descriptors:
         with suppress(OSError):
-            if fcntl.fcntl(descriptor, fcntl.F_GETFL) & (os.O_WRONLY | os.O_APPEND):
+            if _read_flags(descriptor) & (os.O_WRONLY | os.O_APPEND):
                 streams.add(descriptor)
     for file in gc.get_objects() if descriptors else ():
         if type(file) in (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom):
