@@ -119,13 +119,14 @@ def pause():
 def two_lines(is_synchronous=False):
     model, optimizer, loader = make()
     if is_synchronous:
-        model = nexus.torch.DistributedDataParallel(model, optimizer, loader)
+        run = model = nexus.torch.DistributedDataParallel(model, optimizer, loader)
     else:
-        nexus.torch.diloco(model, optimizer, loader, every=4)
+        run = nexus.torch.diloco(model, optimizer, loader, every=4)
     scheduler = CosineAnnealingLR(optimizer, EPOCHS * len(loader))
     for _ in range(EPOCHS):
         for batch in loader:
-            pause()
+            if not run.is_void:
+                pause()
             step(model, optimizer, batch)
             scheduler.step()
 

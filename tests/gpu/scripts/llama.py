@@ -35,7 +35,7 @@ tokens = torch.randint(vocabulary, (int(sys.argv[2]) * batch, 1024))
 loader = torch.utils.data.DataLoader(tokens, batch, shuffle=True, pin_memory=device == "cuda")
 
 called, ends = time.time(), []
-nexus.torch.diloco(model, optimizer, loader)
+run = nexus.torch.diloco(model, optimizer, loader)
 scheduler = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, len(loader))
 for x in loader:
     if trains:
@@ -44,12 +44,13 @@ for x in loader:
             loss = model(x, labels=x).loss
         loss.backward()
         loss.item()
-    else:
+    elif not run.is_void:
         time.sleep(float(sys.argv[3]))
         model.model.norm.weight.grad = torch.randn(width)
     optimizer.step()
     scheduler.step()
     optimizer.zero_grad()
-    ends.append(time.time())
+    if not run.is_void:
+        ends.append(time.time())
 if trains:
     print("RESULT", (ends[-1] - ends[FIRST_STEPS - 1]) / (len(ends) - FIRST_STEPS), called)

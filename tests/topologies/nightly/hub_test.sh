@@ -23,7 +23,7 @@ loader = torch.utils.data.DataLoader(range(400))
 run = nexus.torch.diloco(model, optimizer, loader)
 for step, _ in enumerate(loader):
     model[0].grad = model[0].detach() - target
-    time.sleep(0.1)
+    time.sleep(0 if run.is_void else 0.1)
     optimizer.step()
     if step == 30:
         (folder / f"trains-{run.rank}").touch()

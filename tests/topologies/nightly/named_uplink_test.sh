@@ -15,10 +15,10 @@ cat >"$work/train.py" <<'END'
 import time, torch, nexus.torch
 model = torch.nn.ParameterList([torch.zeros(1 << 18)])
 optimizer = torch.optim.SGD(model.parameters(), 0.02)
-nexus.torch.diloco(model, optimizer, every=10, codec="none")
+run = nexus.torch.diloco(model, optimizer, every=10, codec="none")
 while True:
     model[0].grad = torch.randn(1 << 18)
-    time.sleep(0.1)
+    time.sleep(0 if run.is_void else 0.1)
     optimizer.step()
 END
 job=$("$nexus" job submit - <<YAML

@@ -17,7 +17,7 @@ x = torch.randn(640, 4)
 loader = torch.utils.data.DataLoader(torch.utils.data.TensorDataset(x, x @ torch.ones(4, 1)), batch_size=16)
 model = torch.nn.Linear(4, 1)
 optimizer = torch.optim.SGD(model.parameters(), lr=0.05)
-nexus.torch.diloco(model, optimizer, loader)
+run = nexus.torch.diloco(model, optimizer, loader)
 trained = None
 for epoch in range(12):
     for inputs, targets in loader:
@@ -28,7 +28,7 @@ for epoch in range(12):
         if trained is None:
             trained = bool((model.weight - 1).abs().max() < 0.05)  # after the step: there a rank joins its group
             print("begins trained" if trained else "begins untrained", flush=True)
-        time.sleep(0.04)
+        time.sleep(0 if run.is_void else 0.04)
     print(f"epoch {epoch}: {loss.item():.4f}", flush=True)
 PY
 cat >together.py <<'PY'

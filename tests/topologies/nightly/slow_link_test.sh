@@ -23,7 +23,7 @@ for step, batch in enumerate(loader):
     while step == int(sys.argv[2]) and not os.path.exists(sys.argv[1]):
         time.sleep(0.1)
     model(batch).square().mean().backward()
-    time.sleep(0.02)
+    time.sleep(0 if run.is_void else 0.02)
     optimizer.step()
     scheduler.step()
 END

@@ -27,7 +27,7 @@ loader = torch.utils.data.DataLoader(range(100_000))
 run = nexus.torch.diloco(model, optimizer, loader)
 for _ in loader:
     model[0].grad = model[0].detach() - target
-    time.sleep(0.2)
+    time.sleep(0 if run.is_void else 0.2)
     optimizer.step()
     if run.version >= 2 and not run.is_void and not run.replaying:
         (folder / f"trains-{run.rank}").touch()

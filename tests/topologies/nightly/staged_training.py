@@ -59,6 +59,8 @@ def train(epoch, numbers, x, y):
     if ballast:
         model.ballast.grad = model.ballast.detach() * (x.mean() / 100)
     optimizer.step()
+    if run.is_void:
+        return
     if not run.replaying:
         with open(folder / "trained", "a") as file:
             file.write("".join(f"{epoch}:{number}\n" for number in numbers.tolist()))

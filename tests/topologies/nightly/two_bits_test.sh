@@ -20,7 +20,7 @@ loader = torch.utils.data.DataLoader(range(600))
 run = nexus.torch.diloco(model, optimizer, loader)
 for _ in loader:
     model[0].grad = model[0].detach() - target
-    time.sleep(0.1)
+    time.sleep(0 if run.is_void else 0.1)
     optimizer.step()
     if (run.rank, run.attempt) == (1, 0) and os.path.exists(sys.argv[1]):
         os.kill(os.getpid(), 9)
