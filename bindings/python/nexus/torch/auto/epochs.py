@@ -38,7 +38,6 @@ class ScriptEpochs(EpochIterator):
 
     Attributes:
         rota: Which batches this rank computes. With one turn, it computes all that the loader gives.
-        has_one_clock: The script gets the batches of all ranks.
         totals: The steps and the batches that the script had made at ``target``.
         on_self_resume: Is called if the script resumes from its own checkpoint, in an epoch after the target. With
             None, the listener detects that case.
@@ -63,7 +62,6 @@ class ScriptEpochs(EpochIterator):
         self._script = script
         self.clock = clock or Clock(script.train_state, self)
         self.rota = Rota(block=1)
-        self.has_one_clock = False
         self.totals: Sequence[int] = ()
         self.on_self_resume: Callable[[], None] | None = None
         self.before_new_block: Callable[[], None] = lambda: None
@@ -366,7 +364,7 @@ class ScriptEpochs(EpochIterator):
         """Returns whether a restarted script passes through the batches before its position, or begins there."""
         if not self.listener.is_catching_up or self._before_skip:
             return False
-        return self.has_one_clock or self._script.is_loop_behind(position.batches_given)
+        return self._seeds is not None or self._script.is_loop_behind(position.batches_given)
 
     def _yield_batches(self, loader: Any, batches: Generator[Any, None, None]) -> Iterator[Any]:
         """Yields the batches of an epoch, tells the listener about each trained batch, and merges at the end.

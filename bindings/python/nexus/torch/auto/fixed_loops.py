@@ -145,7 +145,6 @@ class FixedLoaderLoop(TakingTurns):
         self._clock = Clock(train_state, self)
         target = Position(*saved.position) if saved else None
         self._epochs = epochs = ScriptEpochs(loader, share, self, target, self._script, stream, self._clock)
-        epochs.has_one_clock = self._has_one_clock
         epochs.on_self_resume = self._driver.drop_saved
         epochs.before_new_block = self._count_to_position
         if rota and rota.turns > 1:
