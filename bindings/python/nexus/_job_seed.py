@@ -116,7 +116,7 @@ def start(on_import: Callable[[str, Callable[[Any], None]], None]) -> None:
     def seed_module(module: Any) -> None:
         if os.getpid() == pid:  # not in the forked workers of a pool
             with suppress(AttributeError):  # a file of the job may have the module's name
-                (module.manual_seed if module.__name__ == "torch" else module.seed)(seed)
+                (module.manual_seed if hasattr(module, "manual_seed") else module.seed)(seed)
 
     for name in "random", "numpy.random", "torch":
         on_import(name, seed_module)

@@ -19,6 +19,7 @@ from contextlib import suppress
 from types import FrameType
 from typing import Any, NamedTuple
 
+from nexus._classes import is_class
 from nexus.torch.auto.frames import is_script
 from nexus.torch.core.data import find_length
 
@@ -93,7 +94,7 @@ def _read_loop(statement: ast.For, variables: dict[str, Any]) -> _Loop:
             source = source.args[0]
         elif not _is_progress_bar(function):
             return _Loop(statement)
-        elif function.__name__ == "trange":
+        elif is_class(function, "tqdm.trange"):
             source = ast.fix_missing_locations(ast.Call(ast.Name("range", ast.Load()), source.args, []))
         else:
             source = source.args[0]
