@@ -152,7 +152,9 @@ class StreamLoop(_ClaimingLoop):
             with isolated:
                 batches = iterate()
                 loaded = list(islice(batches, 1))
-            checksum = replica.lead("the first batch", functools.partial(identify_batch, loaded[0] if loaded else ()))
+            # One value cannot show that two streams are equal, but that they differ.
+            identify = functools.partial(identify_batch, loaded[0] if loaded else (), fewest_values=1)
+            checksum = replica.lead("the first batch", identify)
             self._epochs.set_first_batch(checksum)
             if given:
                 with isolated:

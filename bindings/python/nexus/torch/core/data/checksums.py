@@ -55,7 +55,7 @@ def _count_values(field: Any) -> int:
     return 0
 
 
-def identify_batch(batch: Any) -> int:
+def identify_batch(batch: Any, fewest_values: int = _IDENTIFYING_VALUES_MIN) -> int:
     """Returns a checksum of a batch, or 0 if its tensors, arrays and texts are too small to tell it from others."""
     fields: Sequence[Any]
     if isinstance(batch, Mapping):
@@ -65,7 +65,7 @@ def identify_batch(batch: Any) -> int:
     else:
         fields = [batch]
     value_count = sum(_count_values(field) for field in fields)
-    return checksum(batch) if value_count >= _IDENTIFYING_VALUES_MIN else 0
+    return checksum(batch) if value_count >= fewest_values else 0
 
 
 def fits_one_rank(samples: int, dataset_size: int, world: int) -> bool:
