@@ -1,8 +1,8 @@
 """Gives the default generators of torch, numpy and ``random`` the job's seed, before the first line of a program.
 
 A split or a shuffle without a seed is then the same on every rank, restart and resume. Only a program that calls
-``diloco`` needs that: others count on different random numbers in their ranks. The call comes after the split, and often
-the import does too. So this module looks for the call in the program's text.
+``diloco`` gets the seed. Other programs need different random numbers in their ranks. The script often splits its data
+before it imports Nexus, so this module looks for the call in the program's text.
 
 ``_startup/sitecustomize.py`` loads it without the package.
 """

@@ -79,7 +79,7 @@ class Script:
         self.schedule = Schedule(self.optimizer)
         samples = list(range(scenario.batches))
         if scenario.is_elastic and scenario.loop == "stream" and scenario.seed % 3:
-            samples = [torch.full((16,), sample) for sample in samples]  # enough to see that the streams are equal
+            samples = [torch.full((16,), sample) for sample in samples]  # some streams have tensors as samples
         if scenario.loop == "stream":
             self.loader = DataLoader(Stream(samples))
         else:

@@ -152,7 +152,7 @@ class StreamLoop(_ClaimingLoop):
             with isolated:
                 batches = iterate()
                 loaded = list(islice(batches, 1))
-            # One value cannot show that two streams are equal, but that they differ.
+            # Even one value can show that two streams differ.
             identify = functools.partial(identify_batch, loaded[0] if loaded else (), fewest_values=1)
             checksum = replica.lead("the first batch", identify)
             self._epochs.set_first_batch(checksum)

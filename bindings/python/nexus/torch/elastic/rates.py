@@ -136,14 +136,11 @@ class GroupLearningRates:
             self._calls.setdefault(scheduler, _SchedulerCalls())
 
     def should_intercept(self, scheduler: Any) -> bool:
-        """Returns whether a call of the scheduler's ``step()`` must be replaced by :meth:`step`.
-
-        That is so if the scheduler is tracked, and the script itself makes the call within an epoch.
-        """
+        """Returns whether the scheduler follows the group now. It must be tracked, and an epoch must be open."""
         return not self._is_advancing and self._epoch_origin is not None and scheduler in self._calls
 
     def step(self, scheduler: Any) -> None:
-        """Replaces the script's call of ``scheduler.step()``: advances the scheduler to the progress of the group."""
+        """Counts one call of ``scheduler.step()``, and advances the scheduler to the progress of the group."""
         calls = self._calls[scheduler]
         batches = self._counter.batches
         new_batches = 1  # The first call of an epoch follows at least one batch.
