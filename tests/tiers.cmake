@@ -22,7 +22,7 @@ set (slow "nightly\\.(install_pip_test|(random|slow)_faults_test|three_sites_tes
      "nightly\\.(all_keys|hub|images|llama|many_flows|net_site_views|slow_link|stored_(libraries|releases)|training|two_bits|upgrade_at_once)_test"
      "nightly\\.(seeds|large_models|install_debian|old_libraries|source_.*|aarch64_units|net_portable|net_three_homes.*|portable_image|dependencies|total_loss|preemption|gigabytes)_test"
      "nightly\\.(torch2|python|conda|newest)\\..*" "(conda|newest)\\..*" "(nightly\\.)?lint"
-     "python\\.test_simulated_.*" "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_(gpu_archive|trainer.*)" torch2.without_ranks
+     "python\\.test_simulated_.*" "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_trainer.*" torch2.without_ranks
      "(torch2|python)\\.test_(diloco.*|ddp.*|elastic|torch_distributed|checkpoints|compile)"
      "topology\\.(same_bits|relays|nccl|snapshot|stored_releases|interfaces|upgrade)_test"
      "simulation\\.(election|masters|control|admission|breaks)_test" "unit\\.(raft_log_faults|cuda_codec)_test"
@@ -36,6 +36,10 @@ set (use_registries "^nightly\\.(dependencies|install_pip|install_debian)_test$"
 
 # These measure a rate, meet deadlines under valgrind or QEMU, or fill two cores with 36 workers. They run alone.
 set (alone "nightly\\.((aarch64_units|codec_auto|embed_valgrind|net_aarch64|slow_resume|uplink)_test|python.test_coordinator)")
+
+# These Python files start many ranks for a part that seldom changes. They run only in the nightly tier.
+string (JOIN | only_nightly checkpoint_parts device ddp_device first_model gpu gpu_archive laptop large_frozen_models quiet_logs
+        replayed_files_ranks simulated_links take throughput trainer_tools)
 
 # Python files that also run on PyTorch 1.13 in the full tier. They use the parts of PyTorch that differ:
 # the hooks of optimizers and of autograd, the insides of loaders, and the loading of states.

@@ -397,11 +397,9 @@ def test_a_rank_may_load_its_best_model(cluster, method):
 
 def make_mistake(kind):
     model, optimizer, loader = make()
-    net = connect(
-        "ddp" if kind == "ddp ends early" else "diloco", model, optimizer, None if kind == "short" else loader
-    )
-    batches = {"cycle": itertools.islice(itertools.cycle(loader), 100), "short": [DATA[:8]] * 3}
-    for _ in range(1 + RANK if "ends early" in kind else 1):
+    net = connect("ddp" if kind == "ddp ends early" else "diloco", model, optimizer, loader)
+    batches = {"list": list(loader) * 3} if kind == "list" else {}
+    for _ in range({"ends early": 2 - RANK, "ddp ends early": 1 + RANK}.get(kind, 1)):
         for batch in batches.get(kind, loader):
             step(net, optimizer, batch)
 
@@ -410,9 +408,8 @@ def make_mistake(kind):
 @pytest.mark.parametrize(
     "kind, text",
     [
-        pytest.param("cycle", "steps without batches of the loader", marks=pytest.mark.nightly),
-        pytest.param("short", "each rank has trained alone", marks=pytest.mark.nightly),
-        ("ends early", "the script of rank 0 has ended at step 16, but rank 1 trains on"),
+        pytest.param("list", "steps without batches of the loader", marks=pytest.mark.nightly),
+        ("ends early", "the script of rank 1 has ended at step 16, but rank 0 trains on"),
         pytest.param(
             "ddp ends early", "the script of rank 0 has ended, but other ranks train on", marks=pytest.mark.nightly
         ),

@@ -526,3 +526,33 @@ def test_a_file_beyond_the_limit_is_named_when_it_is_saved(tmp_path, monkeypatch
     monkeypatch.setattr(best_files, "BYTES_MAX", 300)
     assert not save_in_epochs(tmp_path / "first", monkeypatch, {"best.pt": (0, 1)}).values
     assert "a resumed job would lack best.pt" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("former", "present", "follows"),
+    [
+        ("0108-2359", "0109-0001", True),
+        ("exp", "exp2", True),
+        ("tmpabcdefgh", "tmpx_yzuvwq", True),
+        ("ckpt", "logs", False),
+    ],
+)
+def test_a_best_model_follows_into_the_folder_of_this_start(tmp_path, monkeypatch, former, present, follows):
+    saved = save_in_epochs(tmp_path / "first", monkeypatch, {f"{former}/best.pt": (0, 1)})
+    monkeypatch.setattr(best_files.ending, "call_at_any_exit", lambda _: None)
+    (tmp_path / "second").mkdir()
+    monkeypatch.chdir(tmp_path / "second")
+    monkeypatch.setenv("NEXUS_TASK_FILE", str(tmp_path / "first"))
+    Path(present).mkdir()
+    best_files.BestFiles(lambda: 100).write(saved)
+    assert list(Path().rglob("*.pt")) == [Path(present if follows else former, "best.pt")]
+
+
+def test_a_call_that_runs_during_the_restore_still_fills_its_dict(restart):
+    def script(model, trains, begin, there):
+        begin()
+        log = {"epoch": 3 * trains}
+        log.update(there() or {"loss": 0.5})
+        return log
+
+    assert restart(script) == ({"epoch": 3, "loss": 0.5},) * 2

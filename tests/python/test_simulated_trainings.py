@@ -21,7 +21,13 @@ def simulate(*arguments):
 
 @pytest.mark.parametrize("engine", ENGINES)
 def test_the_first_seeds_pass(engine):
-    assert simulate(engine, "1..150") == "150 of 150 seeds pass\n"
+    assert simulate(engine, "1..40") == "40 of 40 seeds pass\n"
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("engine", ENGINES)
+def test_the_next_seeds_pass(engine):
+    assert simulate(engine, "41..150") == "110 of 110 seeds pass\n"
 
 
 def test_seeds_that_have_found_rare_faults_pass():
@@ -36,6 +42,7 @@ def test_further_seeds_pass(engine):
     assert simulate(engine, f"{first}..{first + 499}") == "500 of 500 seeds pass\n"
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("engine", ENGINES)
 def test_each_planted_fault_is_found(engine):
     assert "is found" in simulate(engine, "1..600", "--planted")

@@ -44,10 +44,12 @@ def check(name, setting, folder, monkeypatch, pretrained):
     shutil.rmtree(folder)  # pytest would keep the checkpoints of all trials
 
 
-# The full tier has both kinds of job, and Lightning and TRL.
 @pytest.mark.parametrize(
     "name, setting",
-    [("lightning_classifier", Setting(elastic=True, fault="kill", victim=1)), ("sft_lora", Setting(fault="stop"))],
+    [
+        ("lightning_classifier", Setting(elastic=True, fault="kill", victim=1)),
+        pytest.param("sft_lora", Setting(fault="stop"), marks=pytest.mark.nightly),
+    ],
     ids=str,
 )
 def test_tiny(name, setting, tmp_path, monkeypatch):

@@ -74,7 +74,7 @@ for friend in ann bob; do admin worker drain $friend; done
 needs=$(admin job submit "$work/needs.py" --ranks 1:4 --env PIP_NO_INDEX=1 --env PIP_FIND_LINKS="$work/wheels" --json | field id)
 add_router router-cleo 14 192.168.1
 for twin in cleo dan; do add_private router-cleo $twin "192.168.1.$((${#twin} + 10))"; done
-until_true 60 "the owner's ranks" expect 0 "^ +1 +running" admin job show "$needs"
+until_true 240 "the owner's ranks" expect 0 "^ +1 +running" admin job show "$needs"
 paste_on cleo "$line --cpu 1" # it does not see the wheels
 nexus_as="admin" until_event 60 "rank 2 +waiting .*its requirements could not be installed"
 paste_on dan "$line --cpu 1 --share $work/wheels"

@@ -7,6 +7,7 @@ a model improves in each of its first epochs, so a file also counts if it has "b
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import sys
@@ -15,6 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path, PurePath
+from string import digits
 from typing import Any
 
 import torch
@@ -70,6 +72,23 @@ def _write(path: Path, content: torch.Tensor) -> None:
     data = bytearray(len(content))
     loading.copy(torch.frombuffer(data, dtype=torch.uint8), content)
     path.write_bytes(data)  # In place, because the script may have it open.
+
+
+def _is_of_other_start(name: str, other: str) -> bool:
+    """Returns whether two folders may have one purpose, and be named by the time, by a count or at random."""
+    is_generated = all(re.search(r"\d|^tmp", one) for one in (name, other))
+    return name != other and (is_generated and len(name) == len(other) or name.rstrip(digits) == other.rstrip(digits))
+
+
+def _find_present_path(path: Path) -> Path:
+    """Returns where this start of the script expects a file, if it has made a folder like that of an earlier start."""
+    began = os.stat(os.environ["NEXUS_TASK_FILE"]).st_mtime if "NEXUS_TASK_FILE" in os.environ else math.inf
+    for folder in reversed(path.parents[:-1]):
+        new = [one for one in folder.parent.glob("*") if one.is_dir() and one.stat().st_mtime >= began]
+        twins = [one for one in new if _is_of_other_start(one.name, folder.name)]
+        if len(twins) == 1 and folder not in new:
+            return twins[0] / path.relative_to(folder)
+    return path
 
 
 def list_kept(saved: SavedObjects | None) -> set[str]:
@@ -151,15 +170,21 @@ class BestFiles:
         if replica.process:
             return set()
         contents: dict[str, Any] = {key: value[1] for key, value in saved.values.items() if key.startswith(PREFIX)}
-        for key, content in contents.items():
-            path = key.removeprefix(PREFIX)
-            is_inside = not PurePath(path).is_absolute() and ".." not in PurePath(path).parts
-            if is_inside:
-                _write(Path(path), content)
-                self._saves[path] = _Saves(self._epoch, 1, False, is_model=len(content) >= self._count_parameters())
+        former = {Path(key.removeprefix(PREFIX)): content for key, content in contents.items()}
+        present = {
+            path: _find_present_path(path) for path in former if not path.is_absolute() and ".." not in path.parts
+        }
+        for path, target in present.items():
+            _write(target, former[path])
+            is_model = len(former[path]) >= self._count_parameters()
+            self._saves[str(target)] = _Saves(self._epoch, 1, False, is_model=is_model)
         if saved.files:
-            self._restored = list_kept(saved)
-            self._lacking = {path: replaces for path, replaces in saved.files.items() if not os.path.exists(path)}
+            self._restored = set(map(str, present.values()))
+            self._lacking = {
+                path: replaces
+                for path, replaces in saved.files.items()
+                if not present.get(Path(path), Path(path)).exists()
+            }
             self.begin()
             ending.call_at_any_exit(self._warn_of_lacking)
         return set(contents)

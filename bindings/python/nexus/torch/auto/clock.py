@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from itertools import islice
 from typing import Any, Protocol
 
@@ -16,7 +16,8 @@ from nexus.torch.auto.calls import SMALL_BYTES, count_bytes, list_tensors, map_t
 from nexus.torch.auto.seeds import capture_generators
 from nexus.torch.auto.skipping import Skipper, Turn
 from nexus.torch.auto.steps import call_after_skipped_step, call_after_step
-from nexus.torch.core.rank import activity
+from nexus.torch.core.data import loaders
+from nexus.torch.core.rank import activity, replica
 from nexus.torch.core.state import SavedClock, TrainState, last_step
 from nexus.torch.core.state.first_rate import RateHistory
 
@@ -65,6 +66,30 @@ class _LastBatch:
         return self._copy(self.value)
 
 
+class ShortBatch:
+    """The last batch of an epoch, if it has fewer samples. Each rank gets it once, so that scripts count them right."""
+
+    def __init__(self, loader: Any, load: Callable[[], Any]):
+        """``load`` returns that batch, and is called at most once."""
+        base = loaders.base_loader(loader)
+        sampler, yields_samples = loaders.find_item_sampler(base)
+        batching = getattr(base, loaders.sampler_name(base))
+        is_possible = yields_samples and not batching.drop_last and replica.size == 1
+        self._samples = len(sampler) % batching.batch_size if is_possible else 0
+        self._load = cache(load)
+        self.is_due = False  # The script has not got it in this epoch.
+
+    def matches(self, batch: Any) -> bool:
+        tensors = list_tensors(batch) if self._samples else []
+        return bool(tensors) and tensors[0].shape[:1] == (self._samples,)
+
+    def begin_epoch(self) -> None:
+        self.is_due = self._samples > 0
+
+    def repeat(self) -> Any:
+        return map_tensors(torch.clone, self._load())
+
+
 class Clock:
     """Counts the script's steps and batches, and knows whose turn the present one is.
 
@@ -75,15 +100,18 @@ class Clock:
         pending: The batches since the last step of any optimizer.
         block: The backward passes that the last step has accumulated, each in a batch of its own.
         look_ahead: How many batches the loop draws before it uses them, as a prefetcher does.
+        first_place: See :class:`SavedClock`.
     """
 
     def __init__(self, train_state: TrainState, listener: StepListener):
         self._train_state = train_state
-        self._listener = listener
+        self.listener = listener
         self.skipper = Skipper(train_state, self._decide)
         self.rates = RateHistory(train_state)
         self.steps = self.batches = self.updates = self.pending = self.look_ahead = 0
         self.block = 1
+        self.first_place: bytes | None = None
+        self.short_batch: ShortBatch | None = None
         self._last_batch = _LastBatch()
         self._turns: deque[Turn] = deque(maxlen=1024)  # Of the latest batches.
         self._new_turns = 0  # The last of these, which no call of the script has used yet.
@@ -109,6 +137,7 @@ class Clock:
         """Lets the script compute everything from now on, and tells the listener of no further step."""
         self._is_on = False
         self._new_turns = 0
+        self.skipper.loop_end.forget_steps()
         self.skipper.begin_batch(Turn.FREE)
 
     # ---- what the loop asks ----
@@ -166,7 +195,7 @@ class Clock:
         return max(totals)
 
     def describe(self, position: int, length: int = 0) -> SavedClock:
-        return SavedClock(self.steps, self.batches, position, length, self.updates)
+        return SavedClock(self.steps, self.batches, position, length, self.updates, first_place=self.first_place)
 
     def restore(self, saved: SavedClock, ratio: float = 1) -> None:
         """Takes the counts of a script that makes ``1 / ratio`` steps for each step of this one."""
@@ -183,6 +212,8 @@ class Clock:
 
     def begin_iteration(self) -> None:
         self._has_data_ended = False
+        if self.short_batch:
+            self.short_batch.begin_epoch()
         if self._first_draws is not None:
             self._first_draws = self._new_turns = 0
 
@@ -192,21 +223,28 @@ class Clock:
 
     def give(self, batch: Any, turn: Turn = Turn.OWN) -> Any:
         """Returns a batch that the script must compute. Call ``end_batch`` before the next one is loaded."""
-        if turn is not Turn.FREE:
+        short = None if self.look_ahead else self.short_batch
+        is_short = short is not None and short.matches(batch)
+        if short and is_short:
+            short.is_due = False
+        self.skipper.keeps_results = is_short and self.has_batch  # Later steps must repeat a whole batch.
+        if turn is not Turn.FREE and not self.skipper.keeps_results:
             self._last_batch.keep(batch)
             self._repeat_generators = capture_generators()
         if turn is Turn.DRY and not self.look_ahead:
-            self._restore_generators = self._repeat_generators
+            self._restore_generators = capture_generators()
         self.begin_batch(turn)
         return batch
 
-    def repeat(self) -> Any:
+    def repeat(self, ends_epoch: bool = False) -> Any:
         """Returns a batch to skip: the last one, with its random numbers, so that mixup and noise fit the results."""
         if not self.look_ahead:
             self._restore_generators = capture_generators()
             self._repeat_generators()
         self.begin_batch(Turn.SKIP)
-        return self._last_batch.repeat()
+        short = self.short_batch if ends_epoch and not self.look_ahead else None
+        self.skipper.keeps_results = bool(short and short.is_due)
+        return short.repeat() if short and short.is_due else self._last_batch.repeat()
 
     def begin_batch(self, turn: Turn) -> None:
         if self._first_draws == 0 and frames.is_in_plain_for():
@@ -236,6 +274,8 @@ class Clock:
         self.batches += self.pending * has_trained
         self.pending = 0
         self._has_data_ended = True
+        if has_trained:
+            self.skipper.loop_end.forget_steps()
         if not (self.look_ahead and is_exhausted):
             self._turns.clear()
             self._new_turns = 0
@@ -270,7 +310,7 @@ class Clock:
         skipper = self.skipper
         is_computed = skipper.has_gradients or skipper.turn is Turn.OWN
         is_computed |= skipper.turn is Turn.FREE and not skipper.has_foreign_gradients
-        self._is_computed = self._listener.before_step(optimizer, is_computed) and is_computed
+        self._is_computed = self.listener.before_step(optimizer, is_computed) and is_computed
         if is_computed and not self._is_computed:
             skipper.disown_gradients()
         scaler = getattr(optimizer, "scaler", None)
@@ -295,7 +335,9 @@ class Clock:
         if is_last and self._has_data_ended:
             self._turns.append(Turn.FREE)
             self._new_turns += 1
-        self._listener.after_step(is_last, self._is_computed)
+        self.listener.after_step(is_last, self._is_computed)
+        if is_last and not self._has_data_ended:
+            self.skipper.loop_end.after_step()
 
     def _count_overflow(self, before: Callable[[], bool], after: Callable[[], None]) -> None:
         """Counts a step that a ``GradScaler`` has left out like any other, so that all ranks count the same steps."""

@@ -12,7 +12,7 @@ from typing import Any, cast
 import torch
 
 from nexus.torch.auto import frames
-from nexus.torch.auto.clock import Clock
+from nexus.torch.auto.clock import Clock, ShortBatch
 from nexus.torch.auto.counts import find_counters, find_loop_counters
 from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.replay import ReplayGuard
@@ -28,6 +28,7 @@ from nexus.torch.auto.steps import (
     replace_iteration,
 )
 from nexus.torch.auto.variables import Values, find_model_copies
+from nexus.torch.core.exchange import copies
 from nexus.torch.core.model import shards
 from nexus.torch.core.rank import Refusal, log, replica, task_path
 from nexus.torch.core.state import SavedClock, SavedVariables
@@ -45,14 +46,15 @@ class ReplayLoop(ElasticLoop):
         """Prepares for epochs that the other ranks have finished: the script must not overwrite its files in them."""
         train_state = cast(DiscoveredState, self._driver.train_state)
         self._replay = ReplayGuard(train_state.variables, train_state.models, task_path(self._driver.group, "trained"))
+        self.files = self._replay.files
         train_state.saves_averages = False
         train_state.read_large_variables = self._replay.read_large
         if self._driver.is_catching_up:
-            self._replay.files.protect()
+            self.files.protect()
 
     def may_save(self, path: str | os.PathLike[str]) -> bool:
         """Returns whether ``run.save`` may write a file. While repeating finished epochs, it replaces no older file."""
-        is_blocked = self._driver.is_catching_up and self._replay.files.blocks_save(path)
+        is_blocked = self._driver.is_catching_up and self.files.blocks_save(path)
         if shards.is_in_use():
             # All processes take part in saving a sharded model, so process 0 decides for them.
             return not replica.lead("run.save", lambda: is_blocked)
@@ -90,7 +92,7 @@ class ScriptLoop(ReplayLoop):
         self._run = run
         self._train_state = cast(DiscoveredState, driver.train_state)
         self.has_one_clock = bool(self._train_state.optimizers)
-        self._clock = Clock(self._train_state, self)
+        self.clock = Clock(self._train_state, self)
         self._seeds = EpochSeeds(driver.rank, driver.attempt)
         self._length = 0  # Of the loader, as the script sees it.
         self._skipped_epochs = 0  # By ``run.epochs``.
@@ -101,26 +103,26 @@ class ScriptLoop(ReplayLoop):
 
     def join(self) -> None:
         super().join()
-        self._void_tests = VoidTests(self._replay.variables, self._clock.skipper)
+        self._void_tests = VoidTests(self._replay.variables, self.clock.skipper)
 
     def start(self) -> None:
         """Hooks into the steps of all optimizers."""
-        self._clock.watch_steps()
+        self.clock.watch_steps()
         if self.has_one_clock:
-            self._clock.skipper.install()
+            self.clock.skipper.install()
 
     def finish(self) -> None:
         """Does nothing: unlike a framework, a script cannot skip to the end of the training."""
 
     @property
     def is_skipping(self) -> bool:
-        return self._clock.is_skipping
+        return self.clock.is_skipping
 
     def read_steps(self) -> int:
-        return self._clock.steps if self.has_one_clock else self._driver.steps
+        return self.clock.steps if self.has_one_clock else self._driver.steps
 
     def read_progress(self) -> int:
-        return self._clock.batches if self.has_one_clock else self._driver.script_progress
+        return self.clock.batches if self.has_one_clock else self._driver.script_progress
 
     def estimate_total(self) -> float:
         return self._total
@@ -128,6 +130,9 @@ class ScriptLoop(ReplayLoop):
     def may_save(self, path: str | os.PathLike[str]) -> bool:
         self.on_merge_requested_by_save()
         return super().may_save(path)
+
+    def end_loop(self) -> None:
+        self._run.merge()
 
     def on_merge_requested_by_save(self) -> None:
         """Is called before ``run.save``."""
@@ -144,7 +149,7 @@ class ScriptLoop(ReplayLoop):
     # ---- catching up ----
 
     def _begin_iteration(self) -> None:
-        self._clock.begin_iteration()
+        self.clock.begin_iteration()
         self._steps_without_batch = 0
         if self._driver.is_catching_up:
             self._replay.rewind.begin_epoch()
@@ -182,7 +187,7 @@ class ScriptLoop(ReplayLoop):
         if record.clock:
             for key in find_counters(saved, [record.clock.steps, record.clock.batches]):
                 numbers[key] += round((numbers[key] - saved.first.get(key, 0)) * (ratio - 1))
-        if self._clock.pending and not (record.clock and record.clock.position):  # The record is from before this step.
+        if self.clock.pending and not (record.clock and record.clock.position):  # The record is from before this step.
             loop_variables = frames.find_loop_variables()
             for key in integers:
                 growth = present[key] - self._integers_at_start.get(key, 0)
@@ -201,14 +206,14 @@ class ScriptLoop(ReplayLoop):
         has_own_steps = self._has_made_all_steps and not self._is_comparable(record)
         self._driver.load_rates(record, ratio, has_own_steps)
         if record.clock and not has_own_steps:
-            self._clock.restore(record.clock, ratio)
+            self.clock.restore(record.clock, ratio)
         elif not has_own_steps:
-            self._clock.restore(
-                SavedClock(record.number * self._length // self._clock.block, record.number * self._length)
+            self.clock.restore(
+                SavedClock(record.number * self._length // self.clock.block, record.number * self._length)
             )
         self.is_behind = True
-        self._replay.files.protect()
-        self._replay.files.track_writes()
+        self.files.protect()
+        self.files.track_writes()
         self._void_tests.begin()
 
     def _arrive(self) -> None:
@@ -216,7 +221,7 @@ class ScriptLoop(ReplayLoop):
         if self.is_behind:
             self.is_behind = False
             self._void_tests.end()
-            self._replay.files.release()
+            self.files.release()
 
     # ---- steps ----
 
@@ -230,7 +235,7 @@ class ScriptLoop(ReplayLoop):
 
     def _find_position(self) -> float:
         """Returns the place of the present step in the training, as ranks with other batches count it too."""
-        return (self._clock.batches + self._clock.pending) / (self._length or 1)
+        return (self.clock.batches + self.clock.pending) / (self._length or 1)
 
     def _find_group_position(self) -> float:
         return self._find_position()
@@ -240,7 +245,7 @@ class ScriptLoop(ReplayLoop):
         return False
 
     def _follow_rank_0(self, is_computed: bool) -> None:
-        driver, rates = self._driver, self._clock.rates
+        driver, rates = self._driver, self.clock.rates
         rates.record(self._find_position())
         if driver.is_catching_up or self.is_behind:
             return
@@ -259,14 +264,15 @@ class ScriptLoop(ReplayLoop):
         Raises:
             Refusal: If the step is captured in a CUDA graph, or if the loop does not use the loader that Nexus has got.
         """
-        driver, rates = self._driver, self._clock.rates
+        driver, rates = self._driver, self.clock.rates
         if driver.is_finished:
             return True
         if is_capturing():
             raise Refusal(CAPTURED_STEP_MESSAGE)
         driver.raise_postponed_error()
         driver.revision.complete_recording()
-        is_computed = self._prepare_step(is_computed)
+        with copies.hide_writes():  # The rank may get its first model between the two backward passes of a GAN.
+            is_computed = self._prepare_step(is_computed)
         if self.has_one_clock:
             self._follow_rank_0(is_computed)
         if not is_computed:
@@ -282,7 +288,7 @@ class ScriptLoop(ReplayLoop):
 
     def after_step(self, is_last: bool, is_computed: bool) -> None:
         """Runs after each ``optimizer.step``: undoes the lowering of the learning rate, and counts the step."""
-        driver, clock = self._driver, self._clock
+        driver, clock = self._driver, self.clock
         if driver.is_finished:
             return
         if is_last:
@@ -316,8 +322,12 @@ class ElasticLoaderLoop(ScriptLoop):
         batches = driver.prepare_batches(loader)
         assert batches is not None
         self._batches = batches
+        if load_last := getattr(batches, "load_last", None):
+            self.clock.short_batch = ShortBatch(loader, lambda: load_last(self.count_epochs() - 1))
         self._training_sites: set[object] = set()  # The loops of the script that have trained.
         self._latest_epoch: GroupEpoch | None = None
+        self._left_epoch: GroupEpoch | None = None  # ``end_loop`` has ended it.
+        self._is_in_for = False  # The last iterator has fed a plain ``for`` statement.
         self._on_step: Callable[[bool], None] | None = None  # Turns the present preview into an epoch.
         self._is_end_deferred = False  # The loop has ended with gradients, which a step behind it may use.
         self._steps_behind_loop = False
@@ -368,7 +378,7 @@ class ElasticLoaderLoop(ScriptLoop):
     def after_step(self, is_last: bool, is_computed: bool) -> None:
         """The last step of an epoch is followed by its merge, because the script may save the model there."""
         super().after_step(is_last, is_computed)
-        epoch, clock = self._latest_epoch, self._clock
+        epoch, clock = self._latest_epoch, self.clock
         if not isinstance(epoch, ClockedEpoch) or self._driver.is_finished or epoch.is_closed:
             return
         if is_computed and is_last and not self._driver.counter.has_batch:
@@ -380,10 +390,27 @@ class ElasticLoaderLoop(ScriptLoop):
 
     def _end_deferred(self) -> None:
         if self._is_end_deferred:
-            self._is_end_deferred, self._clock.skipper.on_look = False, None
+            self._is_end_deferred, self.clock.skipper.on_look = False, None
             self._end_epoch()
 
-    on_merge_requested = on_merge_requested_by_save = end_script = finish = _end_deferred
+    on_merge_requested = on_merge_requested_by_save = _end_deferred
+
+    def end_loop(self) -> None:
+        """Ends the epoch of an iterator that the script has not used up, so that the batches before are trained."""
+        self._end_deferred()
+        epoch = self._latest_epoch
+        if isinstance(epoch, ClockedEpoch) and not epoch.is_closed and not self._driver.is_finished:
+            self._left_epoch = epoch
+            self._end_epoch()
+
+    def end_script(self) -> None:
+        """A script that exits within a ``for`` statement may have failed, so it must not end the epoch for all."""
+        if self._is_in_for:
+            self._end_deferred()
+        else:
+            self.end_loop()
+
+    finish = end_loop
 
     def _end_epoch(self) -> None:
         assert self._latest_epoch
@@ -405,9 +432,9 @@ class ElasticLoaderLoop(ScriptLoop):
         number = self._latest_epoch.number + 1 if self._latest_epoch else self._find_first_epoch(record, newest_epoch)
         epoch: GroupEpoch
         if self.has_one_clock:
-            block = self._clock.open_block if previewed else self._clock.block
+            block = self.clock.open_block if previewed else self.clock.block
             epoch = driver.make_clocked_epoch(
-                self._batches, number, variables, self._end_replayed_epoch, self._clock, start, block
+                self._batches, number, variables, self._end_replayed_epoch, self.clock, start, block
             )
             epoch.position = previewed
             self._seeds.enter(number)
@@ -441,7 +468,7 @@ class ElasticLoaderLoop(ScriptLoop):
 
     def _take_turns(self, loader: Any, epoch: GroupEpoch) -> Generator[Any, None, None]:
         """Yields the batches of the script's loop: the leased ones, and between them those to skip."""
-        clock = self._clock
+        clock = self.clock
         if not isinstance(epoch, ClockedEpoch):
             with closing(epoch.iterate_batches()) as leased:
                 yield from (batch for (batch,) in leased)
@@ -460,8 +487,9 @@ class ElasticLoaderLoop(ScriptLoop):
                         return
                     if leased_batches or epoch.position >= self._group_position:
                         self._arrive()
-                    accelerate.mark(epoch.position >= epoch.length)
-                    yield clock.give(leased_batches.pop()) if leased_batches else clock.repeat()
+                    is_last = epoch.position >= epoch.length
+                    accelerate.mark(is_last)
+                    yield clock.give(leased_batches.pop()) if leased_batches else clock.repeat(is_last)
                     clock.end_batch()
         finally:
             accelerate.end()
@@ -472,8 +500,9 @@ class ElasticLoaderLoop(ScriptLoop):
         An iteration without a step, such as a test, gets all the data, and is no training epoch. The calls that look
         at stack frames must stay in this generator.
         """
-        driver, clock = self._driver, self._clock
+        driver, clock = self._driver, self.clock
         site = frames.find_loop_site(), torch.is_grad_enabled(), *(model.training for model in self._train_state.models)
+        self._is_in_for = frames.is_in_plain_for()
         driver.raise_postponed_error()
         self._end_deferred()
         driver.on_loop_start()
@@ -520,6 +549,8 @@ class ElasticLoaderLoop(ScriptLoop):
                 for batch in batches:
                     self._on_step = None
                     yield batch
+                    if epoch is self._left_epoch:
+                        break
                     if epoch.is_closed:
                         raise Refusal(
                             "the script trains with two iterators of the loader at the same time, but with "
@@ -543,12 +574,14 @@ class ElasticLoaderLoop(ScriptLoop):
                 self._on_step = None
             if not is_finalizing():
                 self._end_iteration(epoch, has_clock, is_exhausted)
+        if epoch is self._left_epoch and isinstance(epoch, ClockedEpoch) and epoch.position < epoch.length:
+            yield from self._iterate(loader)  # A further loop of the script goes on with this iterator.
 
     def _end_iteration(self, epoch: GroupEpoch | None, has_clock: bool, is_exhausted: bool) -> None:
         if epoch is self._latest_epoch if epoch else has_clock:
-            self._clock.end_iteration(epoch is not None, is_exhausted)
+            self.clock.end_iteration(epoch is not None, is_exhausted)
             if not epoch:
-                self._clock.skipper.forget_gradients()
+                self.clock.skipper.forget_gradients()
             elif self.has_one_clock:
                 self._seeds.leave(epoch.number)
         if not self._latest_epoch or self._latest_epoch.is_closed:

@@ -45,17 +45,17 @@ class _ClaimingLoop(ScriptLoop):
         """The first claim is made in the middle of a step, so it gets the state from before that step."""
         if not position:
             return self._start
-        return self._replay.read_changed(), self._clock.describe(position) if self.has_one_clock else None
+        return self._replay.read_changed(), self.clock.describe(position) if self.has_one_clock else None
 
     def _find_target_position(self, target: EpochRecord) -> int:
         return target.clock.position if target.clock else target.batches_given
 
-    def _enter_epoch(self, batches: int) -> bool:
+    def _enter_epoch(self, batches: int, is_computed: bool = True) -> bool:
         """Joins the group's epoch in the first step, which has so many batches. Returns whether that step counts."""
         driver, epochs = self._driver, self._epochs
         driver.stop_signal.install()
         seed = driver.order_seed
-        is_valid = not epochs.enter() and seed == driver.order_seed
+        is_valid = not epochs.enter() and seed == driver.order_seed and is_computed
         if seed != driver.order_seed:
             epochs.set_first_batch(0)
         if epochs.target and not self._find_target_position(epochs.target):
@@ -117,19 +117,19 @@ class StreamLoop(_ClaimingLoop):
         super().after_step(is_last, is_computed)
         if is_computed and is_last and not self._driver.is_finished and not self._driver.counter.has_batch:
             self._driver.end_batch()
-        if is_last and self._clock.has_used_all:
+        if is_last and self.clock.has_used_all:
             self._end_deferred()
 
     def _end_deferred(self) -> None:
         if self._is_end_deferred:
-            self._is_end_deferred, self._clock.skipper.on_look = False, None
+            self._is_end_deferred, self.clock.skipper.on_look = False, None
             self._end_epoch()
 
     on_merge_requested_by_save = _end_deferred
 
     def on_merge_requested(self) -> None:
         self._end_deferred()
-        self._epochs.prepare_merge(self._position)
+        self._epochs.prepare_merge(self._position, self.clock.skipper.loop_end.may_step)
 
     def end_script(self) -> None:
         if self._epochs.is_in_epoch:
@@ -168,7 +168,7 @@ class StreamLoop(_ClaimingLoop):
                 return
 
     def _take_turns(self, batches: Iterator[Any]) -> Generator[Any, None, None]:
-        driver, clock, epochs = self._driver, self._clock, self._epochs
+        driver, clock, epochs = self._driver, self.clock, self._epochs
         for batch in batches:
             is_own = not epochs.is_in_epoch or self._take(clock.block)
             if is_own and epochs.is_in_epoch:
@@ -192,7 +192,7 @@ class StreamLoop(_ClaimingLoop):
 
         After the training, and for a test within an epoch, it yields the stream as it is.
         """
-        driver, clock, epochs = self._driver, self._clock, self._epochs
+        driver, clock, epochs = self._driver, self.clock, self._epochs
         driver.raise_postponed_error()
         self._end_deferred()
         driver.on_loop_start()
@@ -234,10 +234,10 @@ class StreamLoop(_ClaimingLoop):
 
     def _end_iteration(self, is_exhausted: bool) -> None:
         self._is_iterating = False
-        self._clock.end_iteration(self._epochs.is_in_epoch, is_exhausted)
+        self.clock.end_iteration(self._epochs.is_in_epoch, is_exhausted)
         if not self._epochs.is_in_epoch and self.has_one_clock:
             self._seeds.leave_untrained()
-            self._clock.skipper.forget_gradients()
+            self.clock.skipper.forget_gradients()
 
 
 class StepLoop(_ClaimingLoop):
@@ -246,7 +246,7 @@ class StepLoop(_ClaimingLoop):
     def __init__(self, run: DiLoCo, driver: ElasticDriver):
         super().__init__(None, run, driver)
         self.has_one_clock &= not frames.counts_ranks()
-        self._step_seeds = StepSeeds(self._clock.skipper)
+        self._step_seeds = StepSeeds(self.clock.skipper)
         self._reads_progress = False
         self._step_variable_check: StepVariableCheck | None = None
 
@@ -257,7 +257,7 @@ class StepLoop(_ClaimingLoop):
     def start(self) -> None:
         super().start()
         if self.has_one_clock:
-            self._clock.begin_batch(Turn.OWN)
+            self.clock.begin_batch(Turn.OWN)
 
     def skip_epochs(self, count: int) -> None:
         return None
@@ -267,16 +267,16 @@ class StepLoop(_ClaimingLoop):
         if not self._driver.has_entered:
             if self.has_one_clock:
                 self.has_one_clock = False
-                self._clock.end_iteration(has_trained=False, is_exhausted=False)
+                self.clock.end_iteration(has_trained=False, is_exhausted=False)
                 self._driver.seed_attempt()
             self._replay.variables.record_initial()
             self._own_steps.enter()
         return super().read_steps()
 
     def read_progress(self) -> int:
-        self._reads_progress |= not self._clock.steps
+        self._reads_progress |= not self.clock.steps
         if self.has_one_clock:
-            return self._clock.steps * replica.size
+            return self.clock.steps * replica.size
         self.read_steps()
         return super().read_progress()
 
@@ -295,7 +295,7 @@ class StepLoop(_ClaimingLoop):
             before = self._replay.variables.read()
             self._step_variable_check = StepVariableCheck(before, record.variables, record.steps, checks)
         super().on_caught_up(record)
-        self._position = self._clock.steps
+        self._position = self.clock.steps
 
     def on_merge_requested(self) -> None:
         """The loop may have ended, so all steps so far must be in the model, or at least be known."""
@@ -304,7 +304,7 @@ class StepLoop(_ClaimingLoop):
             return
         if self._epochs.target and self._position + 1 >= self._find_target_position(self._epochs.target):
             self._epochs.join()
-        self._epochs.prepare_merge(self._position)
+        self._epochs.prepare_merge(self._position, self.clock.skipper.loop_end.may_step)
 
     def end_script(self) -> None:
         if self.has_one_clock and self._epochs.is_in_epoch:
@@ -315,7 +315,7 @@ class StepLoop(_ClaimingLoop):
         if not driver.has_entered:
             self._replay.variables.record_initial(is_in_step=True)
         if self.has_one_clock and not self._epochs.is_in_epoch:
-            return self._enter_epoch(1)
+            return self._enter_epoch(1, is_computed)
         if self.has_one_clock:
             if is_computed and not driver.counter.has_batch:
                 driver.counter.begin_batch(leases=None)
@@ -332,7 +332,7 @@ class StepLoop(_ClaimingLoop):
     def after_step(self, is_last: bool, is_computed: bool) -> None:
         """Counts a step. That of the last optimizer ends the batch, and then the next one is claimed."""
         super().after_step(is_last, is_computed)
-        driver, clock, epochs = self._driver, self._clock, self._epochs
+        driver, clock, epochs = self._driver, self.clock, self._epochs
         if not is_last or driver.is_finished:
             return
         if driver.counter.has_batch:
@@ -352,4 +352,4 @@ class StepLoop(_ClaimingLoop):
 
     def finish(self) -> None:
         self.on_merge_requested()
-        self._clock.stop()
+        self.clock.stop()

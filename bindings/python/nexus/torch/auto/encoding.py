@@ -176,8 +176,8 @@ class Decoder:
         self._find_device = find_device
         self._made: dict[int, Any] = {}
 
-    def decode(self, saved: Any, present: Any) -> Any:
-        """Returns the saved value. It changes ``present`` only if the training has changed the same object."""
+    def decode(self, saved: Any, present: Any, in_place: bool = False) -> Any:
+        """Returns the saved value. It changes ``present`` if the training has changed that object, or ``in_place``."""
         if not isinstance(saved, tuple):
             is_time = type(saved) is float and type(present) is float and process.find_clock_roles(present)
             return present if is_time else saved
@@ -191,7 +191,7 @@ class Decoder:
                     "items": self._decode_items,
                     "object": self._decode_object,
                 }
-                target = present if is_initial and type(present) is cls else None
+                target = present if (is_initial or in_place) and type(present) is cls else None
                 self._made[identity] = decoders[tag](contents, present, cls, target, detail)
             return self._made[identity]
         if tag == "tensor":

@@ -12,10 +12,12 @@ from torch.utils.data import DataLoader
 from nexus.errors import Invalid
 from nexus.group import in_job
 from nexus.torch import trainers
-from nexus.torch.auto import accelerator, elastic_loops, elastic_steps, fixed_loops, fixed_steps
+from nexus.torch.auto import accelerator, elastic_loops, elastic_steps, fixed_loops, fixed_steps, iterators
 from nexus.torch.auto.alone import StandaloneLoop, StandaloneTrainerLoop
 from nexus.torch.auto.discovered_state import DiscoveredState
-from nexus.torch.core.data import can_divide
+from nexus.torch.auto.first_step import FirstStep
+from nexus.torch.core.data import can_divide, loaders
+from nexus.torch.core.driver import JobDriver
 from nexus.torch.core.rank import refusing
 from nexus.torch.core.start import as_list
 from nexus.torch.explicit import DiLoCo, Frontend
@@ -121,17 +123,34 @@ def diloco(
             elastic_loops.ElasticLoaderLoop if can_divide(loader) else elastic_steps.StreamLoop, loader
         )
     train_state.set_models_and_optimizers((), optimizers)
-    if in_job():
+    spare, open_iterators = None, []
+    if in_job() and loader is not None:
         train_state.loop_length.set_loader(loader)
+        spare = loaders.copy_loader(loader, num_workers=0, persistent_workers=False)
+        open_iterators = iterators.find_open(loader)
+        iterators.replace_cycle(loader)
+    made: list[tuple[Any, JobDriver]] = []
+
+    def make_loop(make: Any, run: DiLoCo, driver: JobDriver) -> Any:
+        made.append((make(run, driver), driver))
+        return made[0][0]
+
     frontend = Frontend(
         train_state,
         alone=partial(StandaloneLoop, loader),
-        fixed=make_fixed_loop,
-        elastic=make_elastic_loop,
+        fixed=partial(make_loop, make_fixed_loop),
+        elastic=partial(make_loop, make_elastic_loop),
     )
     run = make_run(_frontend=frontend)
     run.attach(models, optimizers)
     if in_job():
         accelerator.connect(run, train_state)
     run.start()
+    for loop, driver in made:
+        if loop.has_one_clock and run.world > 1:
+            loop.clock.skipper.loop_end.watch(loop.end_loop, run.is_elastic)
+            FirstStep(driver, loop, train_state.variables, loader, spare)
+    for iterator in open_iterators:
+        if iterator is not getattr(loader, "_iterator", None):  # With persistent workers, the loader uses it again.
+            iterators.redirect(iterator, loader)
     return run

@@ -17,7 +17,7 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.auto import frames
-from nexus.torch.auto.clock import Clock
+from nexus.torch.auto.clock import Clock, ShortBatch
 from nexus.torch.auto.rewind import VoidTests
 from nexus.torch.auto.script import ScriptState
 from nexus.torch.auto.seeds import EpochSeeds, capture_generators
@@ -77,8 +77,10 @@ class ScriptEpochs(EpochIterator):
         if target:
             self.clock.skipper.install()
 
-    def take_turns(self, rota: Rota, rank: int) -> None:
+    def take_turns(self, rota: Rota, rank: int, loader: Any) -> None:
         """Lets the script get the batches of all ranks, and skip those of the others."""
+        if self.share:
+            self.clock.short_batch = ShortBatch(loader, partial(self._load_batch, loader, len(self.share) - 1))
         self.rota = rota
         self._seeds = EpochSeeds(rank)
         self.clock.skipper.install()
@@ -196,7 +198,7 @@ class ScriptEpochs(EpochIterator):
                 self._script.files.track_writes()
                 self.steps = 0
                 accelerate.mark(self.share is not None and position + 1 == len(self.share))
-                yield self.clock.repeat()
+                yield self.clock.repeat(ends_epoch=self.share is not None and position + 1 == len(self.share))
                 self.clock.end_batch()
         finally:
             self._void_tests.end()
@@ -240,13 +242,10 @@ class ScriptEpochs(EpochIterator):
                 if self._seeds:
                     self._seeds.leave(self._trained_epochs)
 
-    def _load_first_batch(self, loader: Any) -> Any:
-        """Returns a batch of the open epoch, and leaves the loader and its generators as they are."""
+    def _load_batch(self, loader: Any, index: int) -> Any:
+        """Returns a batch of the open epoch."""
         assert self.share
-        sampler = {loaders.sampler_name(loaders.base_loader(loader)): [self.share.take_first()]}
-        copy = loaders.copy_loader(loader, num_workers=0, persistent_workers=False, generator=None, **sampler)
-        (batch,) = self._iterate(copy)
-        return batch
+        return loaders.load_batch(loader, self.share.take(index), self._iterate)
 
     def _restore(self) -> None:
         """Gives a restarted script that has reached its saved position its variables, then its model and optimizers."""
@@ -295,7 +294,7 @@ class ScriptEpochs(EpochIterator):
         if last_skipped:
             self.clock.keep(last_skipped[0])
         elif first and self.share and not self.clock.has_batch:
-            self.clock.keep(self._load_first_batch(loader))
+            self.clock.keep(self._load_batch(loader, 0))
         return self._yield_batches(loader, self._take_turns(loader, batches, site, is_preview))
 
     def _adopt_block(self) -> None:
@@ -337,7 +336,7 @@ class ScriptEpochs(EpochIterator):
                 elif not has_trained:
                     yield clock.give(loaded.pop(), Turn.DRY)
                 else:
-                    yield clock.repeat()
+                    yield clock.repeat(ends_epoch=position + 1 == length)
                 has_trained |= clock.has_trained_batch
                 if rota.block != block or (is_preview and has_trained and rota.block):
                     self._training_sites.add(site)

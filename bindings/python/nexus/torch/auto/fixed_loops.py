@@ -14,7 +14,7 @@ from nexus.torch.auto.epochs import ScriptEpochs
 from nexus.torch.auto.last_epoch import LastEpoch
 from nexus.torch.auto.script import ScriptState
 from nexus.torch.core import start
-from nexus.torch.core.data import DIFFERENT_DATA_MESSAGE, Position, Rota, Share, Stream, can_divide
+from nexus.torch.core.data import DIFFERENT_DATA_MESSAGE, Position, Rota, Share, Stream, can_divide, loaders
 from nexus.torch.core.model import TensorsByName, read_gradients
 from nexus.torch.core.rank import RESUMED, Refusal, log
 from nexus.torch.core.state import SavedScript, Snapshot
@@ -46,25 +46,27 @@ class TakingTurns(FixedLoop):
     """The base of the loops whose script makes the steps of all ranks. It is the listener of their clock."""
 
     is_inferred = True
-    _clock: Clock
+    clock: Clock
     _rota: Rota
 
     def __init__(self, run: DiLoCo, driver: FixedDriver):
         super().__init__(driver)
         self._run = run
         self._train_state = cast(DiscoveredState, driver.train_state)
-        self._has_one_clock = False
         self._has_stepped_since_merge = False
 
     @property
     def is_skipping(self) -> bool:
-        return self._has_one_clock and self._clock.is_skipping
+        return self.has_one_clock and self.clock.is_skipping
 
     def count_steps(self) -> int:
-        return self._clock.steps if self._has_one_clock else self._driver.steps
+        return self.clock.steps if self.has_one_clock else self._driver.steps
 
     def read_steps(self) -> int:
         return self.count_steps()
+
+    def end_loop(self) -> None:
+        self._run.merge()
 
     def _count_own_batch(self) -> None:
         """Tells the driver of a batch that this rank has computed, unless a merge has counted it ahead."""
@@ -77,17 +79,17 @@ class TakingTurns(FixedLoop):
         return self._rota.complete_for_merge(position, has_stepped)
 
     def estimate_total(self) -> float | None:
-        return self._clock.estimate_total() / self._rota.turns if self._has_one_clock else None
+        return self.clock.estimate_total() / self._rota.turns if self.has_one_clock else None
 
     def fill_digest(self, digest: Digest) -> None:
-        if self._has_one_clock and self._rota.turns > 1:
-            rates = self._clock.rates
+        if self.has_one_clock and self._rota.turns > 1:
+            rates = self.clock.rates
             digest.rates = 0  # The ranks begin an exchange at different steps of the script.
             digest.rate, digest.position, digest.block = rates.rate, int(rates.position) % 2**32, self._rota.block % 256
 
     def follow_rank_0(self, digest: Digest) -> None:
-        if self._has_one_clock:
-            self._clock.rates.follow(digest.position, digest.rate)
+        if self.has_one_clock:
+            self.clock.rates.follow(digest.position, digest.rate)
 
 
 class FixedLoaderLoop(TakingTurns):
@@ -114,7 +116,7 @@ class FixedLoaderLoop(TakingTurns):
         run, driver = self._run, self._driver
         is_dealt = stream is not None and stream.decide_dealing()
         is_different = share.is_divided_by_script if share else stream is not None and driver.has_different_streams
-        if is_different and not frames.mentions_ranks():
+        if is_different and not frames.reads_rank():
             raise Refusal(DIFFERENT_DATA_MESSAGE)
         if not self._train_state.optimizers or (driver.saved and not driver.saved.clock):
             return None
@@ -132,23 +134,25 @@ class FixedLoaderLoop(TakingTurns):
         self._loader = None  # A reference would keep the loader's workers alive.
 
         length = len(loader) if can_divide(loader) else 0
+        undivided = loaders.copy_loader(loader)
         stream = run.deal(loader)
         share = None if stream else run.divide(loader)
         rota = self._choose_turn(share, stream, length)
-        self._has_one_clock = rota is not None
+        self.has_one_clock = rota is not None
         self._batches_per_epoch = len(loader) if share else 0
         if saved and saved.clock and saved.clock.length and share:
             self._driver.resize_script(self._batches_per_epoch / saved.clock.length, saved)
 
         self._script = ScriptState(self._driver.group, train_state)
+        self.files = self._script.files
         self._script.set_target(saved.script if saved and saved.script else SavedScript())
-        self._clock = Clock(train_state, self)
+        self.clock = Clock(train_state, self)
         target = Position(*saved.position) if saved else None
-        self._epochs = epochs = ScriptEpochs(loader, share, self, target, self._script, stream, self._clock)
+        self._epochs = epochs = ScriptEpochs(loader, share, self, target, self._script, stream, self.clock)
         epochs.on_self_resume = self._driver.drop_saved
         epochs.before_new_block = self._count_to_position
         if rota and rota.turns > 1:
-            epochs.take_turns(rota, run.rank)
+            epochs.take_turns(rota, run.rank, undivided)
         else:
             start.seed_rank(run.rank)
         if saved and target:
@@ -163,10 +167,10 @@ class FixedLoaderLoop(TakingTurns):
         if saved:
             self._prepare_catching_up(saved)
         else:
-            self._script.files.release()
+            self.files.release()
 
     def read_progress(self) -> int:
-        return self._clock.batches * self._batches_per_position if self._has_one_clock else self._driver.progress
+        return self.clock.batches * self._batches_per_position if self.has_one_clock else self._driver.progress
 
     def _prepare_catching_up(self, saved: Snapshot) -> None:
         """Prepares a restarted or resumed script to run again up to its saved position, and tells the user so."""
@@ -185,7 +189,7 @@ class FixedLoaderLoop(TakingTurns):
         steps = saved.clock.steps if saved.clock else saved.steps
         self._epochs.totals = steps, _count_saved_batches(saved)
         # Files need protection even before the first epoch: a script may save its first model as the best model.
-        self._script.files.protect()
+        self.files.protect()
         log.info(
             "rank %d %s. It runs the script again, but skips most batches before step %d: ignore the losses that it "
             "prints again",
@@ -235,7 +239,7 @@ class FixedLoaderLoop(TakingTurns):
 
     def before_step(self, optimizer: Any, is_computed: bool) -> bool:
         self._save_first_state()
-        self._clock.rates.record(self._clock.batches + self._clock.pending)
+        self.clock.rates.record(self.clock.batches + self.clock.pending)
         if is_computed:
             self._run.begin_step()
         else:
@@ -255,7 +259,7 @@ class FixedLoaderLoop(TakingTurns):
         if epochs.position.ended and is_last:
             self._is_behind_loop = True
             self.merge()
-        elif epochs.is_in_last_batch and self._clock.is_batch_over:
+        elif epochs.is_in_last_batch and self.clock.is_batch_over:
             self.merge()
 
     def count_step(self) -> None:
@@ -291,7 +295,7 @@ class FixedLoaderLoop(TakingTurns):
 
     def end_script(self) -> None:
         """Merges the last steps of a loop that has ended within an epoch, as one over ``islice`` does."""
-        if self._has_one_clock and not self.is_catching_up:
+        if self.has_one_clock and not self.is_catching_up:
             self.merge()
 
     def offer_saving(self, local_tensors: TensorsByName) -> None:
@@ -304,12 +308,12 @@ class FixedLoaderLoop(TakingTurns):
         """Adds the position in the data, the script's variables and any accumulated gradients to a snapshot."""
         position, values, objects = self._last_epoch.rewind(snapshot) or (self._epochs.position, None, None)
         snapshot.position = position.encode()
-        self._script.files.mark_rows((position.epoch, position.batches_given))
+        self.files.mark_rows((position.epoch, position.batches_given))
         snapshot.script = self._script.describe(values, for_others, objects)
-        has_gradients = position.pending_batches and (self._rota.turns == 1 or self._clock.has_gradients)
+        has_gradients = position.pending_batches and (self._rota.turns == 1 or self.clock.has_gradients)
         snapshot.gradients = read_gradients(self._train_state.optimizers) if has_gradients else {}
-        if self._has_one_clock:
-            clock = self._clock.describe(position.batches_given, self._batches_per_epoch)
+        if self.has_one_clock:
+            clock = self.clock.describe(position.batches_given, self._batches_per_epoch)
             snapshot.clock = replace(clock, rota=self._rota.to_dict())
 
     def restore(self) -> None:
@@ -324,14 +328,14 @@ class FixedLoaderLoop(TakingTurns):
                 self._save_first_state()
             return
         position = Position(*saved.position)
-        self._script.files.cut_rows((position.epoch, position.batches_given))
+        self.files.cut_rows((position.epoch, position.batches_given))
         self._epochs.position = position
         # The engines were restored before the loop.
         named = {name: value for name, value in saved.named.items() if name not in self._engine_names}
         self._driver.restore(named=named)
         self._has_stepped_since_merge = False
         if saved.clock:
-            self._clock.restore(saved.clock)
+            self.clock.restore(saved.clock)
         if position.ended or (self._epochs.share and position.batches_given >= self._batches_per_epoch):
             position.ended = True
             self.leave_epoch()  # The state may be from before the last exchange of the epoch.

@@ -216,17 +216,17 @@ class FixedStepLoop(OwnStepLoop):
 
     def start(self) -> None:
         driver, saved = self._driver, self._driver.saved
-        self._files = FileGuard()
-        self._has_one_clock = bool(saved.clock) if saved else not frames.counts_ranks()
-        self._has_one_clock &= bool(self._train_state.optimizers)
-        if not (saved and self._has_one_clock):
-            self._files.release()
-        if not self._has_one_clock:
+        self.files = FileGuard()
+        self.has_one_clock = bool(saved.clock) if saved else not frames.counts_ranks()
+        self.has_one_clock &= bool(self._train_state.optimizers)
+        if not (saved and self.has_one_clock):
+            self.files.release()
+        if not self.has_one_clock:
             super().start()
             return
         self.is_framework = False
         self._variables = self._train_state.variables
-        self._clock = clock = Clock(self._train_state, self)
+        self.clock = clock = Clock(self._train_state, self)
         self._seeds = StepSeeds(clock.skipper)
         self._void_tests = VoidTests(self._variables, clock.skipper)
         self._rota = Rota(driver.world, driver.rank, block=1, next_own=driver.rank)
@@ -239,25 +239,25 @@ class FixedStepLoop(OwnStepLoop):
             assert saved.clock
             self._rota = restore_rota(saved, self._rota, saved.clock.steps)
             driver.load_model()
-            self._files.protect()
-            self._files.track_writes()
+            self.files.protect()
+            self.files.track_writes()
             self._void_tests.begin()
         else:
             driver.save_state()
         self._begin_next_step()
 
     def read_steps(self) -> int:
-        if self._has_one_clock and not self._clock.updates and not self._driver.saved:
-            self._clock.stop()
-            self._has_one_clock, self.is_framework = False, True
+        if self.has_one_clock and not self.clock.updates and not self._driver.saved:
+            self.clock.stop()
+            self.has_one_clock, self.is_framework = False, True
             super().start()
         return self.count_steps()
 
     def read_progress(self) -> int:
-        return self._clock.steps * self._run.processes if self._has_one_clock else self._driver.progress
+        return self.clock.steps * self._run.processes if self.has_one_clock else self._driver.progress
 
     def _begin_next_step(self) -> None:
-        clock, saved = self._clock, self._driver.saved
+        clock, saved = self.clock, self._driver.saved
         is_due = not saved or (saved.clock and clock.steps == saved.clock.steps)
         is_own = bool(is_due) and self._rota.is_due(clock.steps, None, is_in_step=False)
         if is_own:
@@ -275,20 +275,20 @@ class FixedStepLoop(OwnStepLoop):
         saved = self._driver.saved
         assert saved and saved.clock
         self._void_tests.end()
-        self._files.release()
-        self._files.cut_rows(saved.clock.steps)
+        self.files.release()
+        self.files.cut_rows(saved.clock.steps)
         if saved.at_step:
             self._variables.write(saved.at_step.variables)
             self._variables.log_restored()
         self._driver.restore(**changes)
-        self._clock.restore(saved.clock)
-        self._clock.skipper.adopt_gradients(False)
+        self.clock.restore(saved.clock)
+        self.clock.skipper.adopt_gradients(False)
         self._has_stepped_since_merge = False
 
     def before_step(self, optimizer: Any, is_computed: bool) -> bool:
         self._seeds.find_seed()
         self.restore_early()
-        clock = self._clock
+        clock = self.clock
         if not clock.updates:
             self._variables.record_initial(is_in_step=True)
         clock.rates.record(clock.steps)
@@ -299,7 +299,7 @@ class FixedStepLoop(OwnStepLoop):
         return True
 
     def after_step(self, is_last: bool, is_computed: bool) -> None:
-        clock, driver, saved = self._clock, self._driver, self._driver.saved
+        clock, driver, saved = self.clock, self._driver, self._driver.saved
         self._has_stepped_since_merge = True
         if is_computed:
             driver.step(is_last)
@@ -319,28 +319,28 @@ class FixedStepLoop(OwnStepLoop):
         self._begin_next_step()
 
     def count_open_batches(self, has_stepped: bool) -> int:
-        if not self._has_one_clock or self._driver.saved:
+        if not self.has_one_clock or self._driver.saved:
             return int(has_stepped)
-        return self._complete_round(self._clock.steps)
+        return self._complete_round(self.clock.steps)
 
     def end_script(self) -> None:
-        if self._has_one_clock and not self._driver.saved:
+        if self.has_one_clock and not self._driver.saved:
             self._run.merge()
 
     def offer_saving(self, local_tensors: TensorsByName) -> None:
-        if not self._has_one_clock:
+        if not self.has_one_clock:
             super().offer_saving(local_tensors)
 
     def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
-        if not self._has_one_clock:
+        if not self.has_one_clock:
             super().fill_snapshot(snapshot, for_others)
             return
-        clock, rota = self._clock, self._rota
+        clock, rota = self.clock, self._rota
         if not self._is_in_step_hook:  # The turn of the next step has been taken.
             rota = replace(rota, next_own=rota.find(rota.count(clock.steps, rota.turn)))
         snapshot.clock = replace(
             clock.describe(clock.steps), is_after_loop=not self._is_in_step_hook, rota=rota.to_dict()
         )
         if self._is_in_step_hook:
-            self._files.mark_rows(clock.steps)
+            self.files.mark_rows(clock.steps)
             snapshot.at_step = SavedStep(self._variables.describe(), {})

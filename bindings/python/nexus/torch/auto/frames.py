@@ -27,6 +27,11 @@ _OLDEST_TESTED = (3, 10)
 _NEWEST_TESTED = (3, 15)
 #: The instructions with which a for loop drops its iterator at ``break`` or ``return``.
 _BREAK_INSTRUCTIONS = ("POP_TOP", "POP_ITER", "END_FOR")
+#: The ways in which a script asks for its rank or the number of ranks. The rank of an adapter is none of them.
+_RANK_SOURCE = re.compile(
+    r"""["'](NEXUS_)?(RANK|WORLD_SIZE)["']|(run|group)\.rank\b|\.world(_size)?\b|get_(rank|world_size)"""
+    r"|global_rank|process_index|DistributedSampler"
+)
 
 
 @functools.cache
@@ -200,10 +205,11 @@ def _list_script_modules() -> list[dict[str, Any]]:
     return [names for names in namespaces if type(path := names.get("__file__")) is str and is_script(path)]
 
 
-def mentions_ranks() -> bool:
-    """Returns whether any file of the script speaks of ranks. If none does, it has not divided its data on purpose."""
+def reads_rank() -> bool:
+    """Returns whether a file of the script can know its rank. Otherwise it has not divided its data on purpose."""
     texts = ("".join(linecache.getlines(names["__file__"])) for names in _list_script_modules())
-    return any(re.search("rank|world", text, re.IGNORECASE) for text in (*texts, *sys.orig_argv))
+    own_option = rf"rank[= ]{os.environ.get('NEXUS_RANK', '0')}\b"
+    return any(map(_RANK_SOURCE.search, texts)) or bool(re.search(own_option, " ".join(sys.orig_argv)))
 
 
 def replace_imported(former: Any, new: Any) -> None:

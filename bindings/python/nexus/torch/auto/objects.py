@@ -210,6 +210,7 @@ class ScriptObjects:
         """
         restored, failed = self.files.write(saved), set()
         decoder = Decoder(self.find_device)
+        holders = Counter(id(value) for _, variables in self._scopes.walk() for _, value in list_variables(variables))
         for key, variables in self._scopes.find(saved.values):
             name, initial = strip_scope(key), self._initial.get(key)
             present = variables.get(name)
@@ -220,7 +221,10 @@ class ScriptObjects:
                 restored.update([key] * reseed(present, saved.values[key], origin))
                 continue
             try:
-                variables[name] = decoder.decode(saved.values[key], present)
+                # A running call may be about to fill such a container, as in ``log.update(train())``.
+                is_made_by_loop = holders[id(present)] == 1 and not (initial and initial.is_value(present))
+                in_place = is_made_by_loop and type(present) in (dict, list)
+                variables[name] = decoder.decode(saved.values[key], present, in_place)
                 restored.add(key)
             except (UnusableError, RuntimeError, TypeError, AttributeError):  # The script has another value there.
                 failed.update([key] * (initial is not None or key in saved.copies))

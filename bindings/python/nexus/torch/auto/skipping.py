@@ -18,6 +18,7 @@ from nexus._classes import is_a
 from nexus.torch.auto import frames
 from nexus.torch.auto.buffers import BufferCounters, keep_statistics
 from nexus.torch.auto.calls import MISSING, RecordedCalls, list_tensors, map_tensors, walk_graph
+from nexus.torch.auto.loop_end import LoopEnd
 from nexus.torch.core.rank import activity, uncompiled
 from nexus.torch.core.state import TrainState
 
@@ -57,6 +58,7 @@ class Skipper:
         has_foreign_gradients: The parameters have gradients that must not train them.
         backward_passes: How many the script has begun, skipped ones included.
         has_missed: A module was computed in this skipped batch.
+        keeps_results: The results of the present batch do not replace those of the last one.
         is_catching_up: The script's results are void, so its tests are skipped too.
         on_look: Is called once, before the script next tests or saves a model.
     """
@@ -69,10 +71,12 @@ class Skipper:
         self._counters = BufferCounters()
         self._test_results: dict[Hashable, Any] = {}
         self.turn = Turn.FREE
-        self.has_gradients = self.has_missed = self.is_catching_up = False
+        self.has_gradients = self.has_missed = self.is_catching_up = self.keeps_results = False
         self.backward_passes = 0
         self.on_look: Callable[[], None] | None = None
+        self.loop_end = LoopEnd()
         self._is_busy = False  # In a call of the script, whose inner calls are not watched.
+        self._is_looking = False  # In a test or a save, such as the state_dict of all layers.
         self._is_hollow = False  # The last backward pass was skipped, and there is nothing to train.
         self.has_foreign_gradients = False
         self._gradients: list[tuple[torch.Tensor, torch.Tensor]] = []  # Of the last computed batch.
@@ -96,6 +100,7 @@ class Skipper:
         setattr(torch.nn.Module, "__call__", call_module)  # noqa: B010 - mypy refuses an assignment
         _wrap(torch.autograd, "backward", self._run_backward)
         _wrap(torch.nn.Module, "state_dict", self._look)
+        _wrap(torch.nn.Module, "load_state_dict", self._look)
         _wrap(torch, "save", self._look)
         frames.replace_imported(_wrap(torch.autograd, "grad", self._differentiate), torch.autograd.grad)
         utils: Any = torch.nn.utils
@@ -110,7 +115,7 @@ class Skipper:
         self.turn = Turn.DRY if turn is Turn.SKIP and not self._calls else turn
         self.has_missed = False
         self._calls.begin_batch()
-        if self.turn in (Turn.DRY, Turn.OWN):
+        if self.turn in (Turn.DRY, Turn.OWN) and not self.keeps_results:
             self.forget_results()
         if not self.is_catching_up:
             self._test_results.clear()
@@ -144,12 +149,18 @@ class Skipper:
     # ---- modules ----
 
     def _look(self, function: _Function, /, *arguments: Any, **options: Any) -> Any:
-        if self.on_look and not activity.is_exchanging:
+        if not (self._is_looking or activity.is_exchanging):
             on_look, self.on_look = self.on_look, None
             # An exchange keeps the buffers that it makes, so they must not be inference tensors.
             with cast(Any, torch).inference_mode(False):
-                on_look()
-        return function(*arguments, **options)
+                if on_look:
+                    on_look()
+                self.loop_end.before_look()
+        was_looking, self._is_looking = self._is_looking, True
+        try:
+            return function(*arguments, **options)
+        finally:
+            self._is_looking = was_looking
 
     def _call_module(self, call: _Function, module: torch.nn.Module, arguments: Any, options: Any) -> Any:
         compute = functools.partial(self._run, call, module, *arguments, **options)
@@ -178,7 +189,7 @@ class Skipper:
         if self.turn in (Turn.DRY, Turn.OWN) and module.training:
             compute = functools.partial(self._counters.measure, module, compute)
         result = self._look(compute) if may_test or self.turn is Turn.FREE else compute()
-        if self.turn in (Turn.DRY, Turn.OWN) and not is_test:
+        if self.turn in (Turn.DRY, Turn.OWN) and not (is_test or self.keeps_results):
             self._calls.record(key, (arguments, options), result)
         return result
 
@@ -238,7 +249,7 @@ class Skipper:
             result = self._calls.replay(key, (), needs_equal=False)
             return tuple(torch.zeros_like(one).requires_grad_() for one in inputs) if result is MISSING else result
         result = self._run(grad, outputs, inputs, *arguments, **options)
-        if self.turn is not Turn.FREE:
+        if self.turn is not Turn.FREE and not self.keeps_results:
             self._calls.record(key, (), result)
         return result
 

@@ -17,7 +17,7 @@ STEPS_OUTSIDE_MAX = 20
 STEPS_OUTSIDE_MESSAGE = (
     "the optimizer makes steps without batches of the loader that Nexus has got, so the ranks cannot train "
     "together. Give Nexus the loader that the loop uses; with Accelerate, call it after accelerator.prepare. "
-    "Instead of itertools.cycle or a list of batches, iterate over the loader again"
+    "Call itertools.cycle after Nexus, and instead of keeping a list of batches, iterate over the loader again"
 )
 CAPTURED_STEP_MESSAGE = (
     "the script captures optimizer.step in a CUDA graph, but Nexus does not see the steps that a graph "

@@ -23,7 +23,7 @@ from nexus.torch.core.length import LengthEstimator
 from nexus.torch.core.outcome import SavedModelCheck, ScheduleWatch
 from nexus.torch.core.rank import RESUMED, activity, ending, log, own_folder, replica
 from nexus.torch.core.rank.stop_signal import ignore_stop_signal
-from nexus.torch.core.state import State, TrainState
+from nexus.torch.core.state import SavedClock, State, TrainState
 from nexus.torch.core.state.revision import Revision
 
 _LOOK_INTERVAL_S = 0.1  # A look at the script's loop takes too long for each step of a small model.
@@ -35,10 +35,12 @@ class Loop:
     Attributes:
         is_framework: The loop calls only ``begin_step`` and ``step``, so these calls also stand for its batches.
         is_inferred: The loop belongs to ``nexus.torch.diloco()``, which finds the steps of a script by itself.
+        has_one_clock: The script makes the steps of all ranks, and its loop seeds the generators.
     """
 
     is_framework = True
     is_inferred = False
+    has_one_clock = False
 
     def __init__(self, driver: Driver):
         self._driver = driver
@@ -306,6 +308,15 @@ class JobDriver(Driver):
         """Joins the training of the other ranks. Each kind of job implements this; the first ``attach`` calls it."""
         raise NotImplementedError
 
+    @property
+    def saved_clock(self) -> SavedClock | None:
+        """The script's counts in the state with which this rank catches up, or None if the training begins."""
+        raise NotImplementedError
+
+    def agree(self, name: str, offer: torch.Tensor) -> None:
+        """Replaces some float32 by those of the rank that gives the first model. Each leader calls it once."""
+        raise NotImplementedError
+
     def _follow_loop(self, progress: int) -> float:
         """Reports the position of the script's loop, and returns the progress at which it will end, or 0."""
         if time.monotonic() >= self._next_look_time:
@@ -376,9 +387,14 @@ class JobDriver(Driver):
 
     def _end_script(self, finish: Callable[[], int]) -> None:
         """Calls ``finish``, which returns the number of trained parameters, and warns of an unsaved final model."""
+        if isinstance(self._postponed_error, SystemExit):  # Rank 0 has ended the training.
+            return
         if self._postponed_error:
             raise Invalid(f"the last exchange has failed: {self._postponed_error!r}")
-        parameter_count = finish()
+        try:
+            parameter_count = finish()
+        except SystemExit:
+            return
         is_first_process_of_job = self.rank == 0 and replica.process == 0
         # Weights that the script has loaded come from a file that it has saved earlier on purpose.
         if is_first_process_of_job and not self._has_script_loaded_weights:

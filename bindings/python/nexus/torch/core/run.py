@@ -108,8 +108,8 @@ class Run:
     def merge(self, *, may_lag: bool = False) -> None:
         """Exchanges now what the ranks have learned since the last exchange.
 
-        Every rank must call it at the same step. A merge happens by itself at the end of each epoch; call this method
-        after a loop without a loader.
+        Every rank must call it at the same step. A merge happens by itself at the end of each epoch and of the loop.
+        Call this method before a test within an epoch that must see the common model.
 
         Args:
             may_lag: The script only tests or saves the model, and then trains on. On a slow link the script may get the

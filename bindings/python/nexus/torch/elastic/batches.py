@@ -220,6 +220,11 @@ class LeasedBatches:
             raise
         self._idle_loader = loader, sampler
 
+    def load_last(self, epoch: int) -> Any:
+        """Returns the last batch of an epoch. It does not disturb a running ``load``."""
+        items = self._take_samples([self.steps.find_span(max(epoch, 0), len(self) - 1)])
+        return loaders.load_batch(self._loader, self._share.pack_for_loader(items, worker_seed=None))
+
     def end_epoch(self) -> None:
         """Ends the workers, as the script's loader would: new workers see what the script has changed in its data."""
         if not loaders.base_loader(self._loader).persistent_workers:

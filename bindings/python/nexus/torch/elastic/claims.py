@@ -115,9 +115,17 @@ class StreamClaims:
             if frees_rest and self._rank not in (self._record.claims or {}):
                 self._claim_end = position
 
-    def finish(self, position: int) -> None:
-        """Withdraws this rank's claim, and waits a while for the batches of other ranks before a position."""
-        self._withdraw(position, {self._rank})
+    def _shorten(self, position: int) -> None:
+        """Lets this rank's claim begin at a position, so that other ranks wait for it only from there on."""
+        while (claims := self._record.claims or {}).get(self._rank, position) < position and not self._is_epoch_over:
+            self._write_record(self._record.batches_given, {**claims, self._rank: position}, False)
+
+    def finish(self, position: int, goes_on: bool) -> None:
+        """Waits a while for the batches of other ranks before a position. Withdraws a claim that is not needed."""
+        if goes_on and self._claim_end > position:
+            self._shorten(position)
+        else:
+            self._withdraw(position, {self._rank})
         claim_seconds = max(_CLAIM_S, self._median_batch_seconds() * self._counter.batches_per_update)
         deadline = time.monotonic() + _END_WAIT_CLAIMS * claim_seconds
 

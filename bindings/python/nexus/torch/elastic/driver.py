@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Generator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from itertools import repeat
 from typing import Any, NamedTuple, NoReturn
 
 import torch
 
 from nexus.elastic import Rank0
-from nexus.errors import Invalid
+from nexus.errors import Invalid, NotFound
 from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import division, loaders, undo_process_division
@@ -32,6 +32,7 @@ from nexus.torch.elastic.participant import Participant
 from nexus.torch.elastic.rates import GroupLearningRates
 from nexus.torch.elastic.recorded_rates import convert_counts
 from nexus.torch.elastic.step_counter import StepCounter
+from nexus.torch.elastic.timeline import LoggedWait
 from nexus.torch.elastic.units import Batching
 from nexus.torch.elastic.unleased import OwnSteps, SharedEpochs
 
@@ -67,7 +68,6 @@ class ElasticLoop(driver.Loop):
 
     _driver: ElasticDriver
     has_leases = True  # without them, any ``run.merge`` may be the end of the training
-    has_one_clock = False  # the script makes the steps of all ranks, and its loop seeds the generators
     is_behind = False  # it has the group's state, and still skips to the group's step
 
     def start(self) -> None:
@@ -156,6 +156,26 @@ class ElasticDriver(driver.JobDriver):
         )
         if replica.size == 1:
             ending.call_at_any_exit(self._learner.drain_after_error)
+
+    @property
+    def saved_clock(self) -> SavedClock | None:
+        record = self._participant.record
+        return (record.clock or SavedClock()) if record else None
+
+    @activity.exchanging
+    def agree(self, name: str, offer: torch.Tensor) -> None:
+        """The founder offers before it begins its timeline. If the aggregators have lost that, any offer counts."""
+        wait = LoggedWait(self._learner.coordinator, self.rank, "the lowest rank has not begun its loop yet")
+        status = self._learner.coordinator.status()
+        while not (status.is_founder or status.timeline):
+            if self.rank:  # Otherwise it is about to become the founder.
+                with suppress(NotFound):
+                    self.group.base(offer, name=name, timeline=1, create=False)
+                    break
+            status = wait.poll_coordinator()
+        else:
+            self.group.base(offer, name=name, timeline=1)
+        self.group.release_base(name)
 
     def seed_attempt(self) -> None:
         if not self.loop.has_one_clock:
@@ -537,5 +557,5 @@ class ElasticDriver(driver.JobDriver):
         if self.is_catching_up and status.progress and not ends_early:
             raise ending.explain_unfinished_catch_up(self.rank)
         has_group_model = self._learner.leave(status)
-        if has_group_model:
+        if has_group_model and self._learner.model.trained_batches:
             self._schedule_watch.end()

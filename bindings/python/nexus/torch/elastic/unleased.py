@@ -166,15 +166,18 @@ class SharedEpochs(_Unleased):
         self._offer_and_wait(replace(record, batches_given=taken, claims=claims, has_ended=has_ended))
 
     @activity.exchanging
-    def wait_for_others(self, position: int) -> None:
+    def wait_for_others(self, position: int, goes_on: bool = False) -> None:
         """Waits until the other ranks have trained their batches before a position."""
         if self.is_in_epoch and not self._member.is_catching_up:
             self._learner.report_trained()
-            self._claims.finish(position)
+            self._claims.finish(position, goes_on)
 
-    def prepare_merge(self, position: int) -> None:
-        """Waits for the other ranks. One that has only skipped has nothing to merge, but needs their steps."""
-        self.wait_for_others(position)
+    def prepare_merge(self, position: int, goes_on: bool) -> None:
+        """Waits for the other ranks. One that has only skipped has nothing to merge, but needs their steps.
+
+        With ``goes_on`` the script is within its loop, so the rank keeps the steps that it has claimed.
+        """
+        self.wait_for_others(position, goes_on)
         place, model = (self.number, position), self._learner.model
         is_due = self.is_in_epoch and not self._member.is_catching_up and place != self._merged_place
         self._merged_place = place

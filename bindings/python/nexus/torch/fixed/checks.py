@@ -58,16 +58,13 @@ class ConsistencyChecks:
     def check_exchange(self, own: Digest, digests: dict[int, Digest]) -> None:
         """Raises an error if the ranks have set different weights, or if a restart has changed this rank's rate.
 
-        If the script of another rank has ended, this only warns.
+        If the script of another rank has ended, this only logs that.
         """
         rank = self._group.rank
         finished_ranks = [other for other, digest in digests.items() if digest.finished]
         if finished_ranks:
             if rank not in finished_ranks:
-                log.warning(
-                    "the script of rank %d has ended, but this rank trains on: it waits for a restart",
-                    finished_ranks[0],
-                )
+                log.info("the script of rank %d has ended: this rank waits for its end or restart", finished_ranks[0])
             return
         if len({digest.weights for digest in digests.values()}) > 1:
             raise ending.DifferentWeights(

@@ -16,6 +16,7 @@ from nexus.torch.core.data import DividedData, Position, Share, Stream, resize_d
 from nexus.torch.core.model import TensorsByName, shards
 from nexus.torch.core.rank import RESUMED, activity, ending, log, replica, task_path
 from nexus.torch.core.state import (
+    SavedClock,
     SavedData,
     Snapshot,
     State,
@@ -208,6 +209,14 @@ class FixedDriver(driver.JobDriver):
             lambda: self._end_script(self._finish_at_exit),
             lambda: learner.batches_since_exchange > 0 or self._has_stepped,
         )
+
+    @property
+    def saved_clock(self) -> SavedClock | None:
+        return (self.saved.clock or SavedClock()) if self.saved else None
+
+    @activity.exchanging
+    def agree(self, name: str, offer: torch.Tensor) -> None:
+        self.group.parameters(offer, name=name)
 
     def resize_script(self, ratio: float, saved: Snapshot) -> None:
         """Converts the position of a job of another size, whose script has got ``1 / ratio`` times the batches."""
@@ -602,7 +611,9 @@ class FixedDriver(driver.JobDriver):
         self.save_state()
         exchanges = self.version
         learner.wait_for_other_ranks(
-            is_in_batch=self._has_stepped, may_differ=self.loop.is_framework and self.loop.has_epochs
+            is_in_batch=self._has_stepped,
+            may_differ=self.loop.is_framework and self.loop.has_epochs,
+            ends_all=self.rank == 0 and self.loop.has_one_clock,
         )
         self._schedule_watch.end()
         if has_unmerged and exchanges == 0:

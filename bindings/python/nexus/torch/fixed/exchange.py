@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, Protocol
 
 import torch
 
+from nexus.errors import Error
 from nexus.torch.core.exchange import CommonValues
 from nexus.torch.core.state import State
 
@@ -36,6 +37,10 @@ class Digest:
     rate: float = 0.0
     position: int = 0
     block: int = 0
+
+
+class Rank0Ended(Error):
+    """Interrupts an exchange, because the process of rank 0 has succeeded. That ends the training."""
 
 
 class InnerOptimizer(NamedTuple):

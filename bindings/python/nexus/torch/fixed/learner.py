@@ -38,7 +38,7 @@ from nexus.torch.core.state import (
 from nexus.torch.fixed.alone import SingleRankExchange
 from nexus.torch.fixed.checkpoints import adopt_first_release
 from nexus.torch.fixed.checks import ConsistencyChecks, compare_models
-from nexus.torch.fixed.exchange import ATTRIBUTES, Cycle, Digest, Exchange, InnerOptimizer
+from nexus.torch.fixed.exchange import ATTRIBUTES, Cycle, Digest, Exchange, InnerOptimizer, Rank0Ended
 from nexus.torch.fixed.frozen import FrozenParameters
 from nexus.torch.fixed.journal import Journal
 from nexus.torch.fixed.streaming import StreamingExchange
@@ -326,6 +326,10 @@ class FixedLearner:
         """Ends all exchanges if the ``with`` block fails, because the ranks may then be at different exchanges."""
         try:
             yield
+        except Rank0Ended as end:
+            self._phase = _Phase.OVER
+            log.info("%s, so rank %d ends too", end, self._group.rank)
+            raise SystemExit(0) from None
         except BaseException:
             self._phase = _Phase.OVER
             raise
@@ -535,20 +539,22 @@ class FixedLearner:
         digest.frozen = changes.checksum
         return digest, changes
 
-    def wait_for_other_ranks(self, is_in_batch: bool, may_differ: bool) -> None:
+    def wait_for_other_ranks(self, is_in_batch: bool, may_differ: bool, ends_all: bool) -> None:
         """Waits until the scripts of all ranks have ended, and compares their models.
 
         Args:
             is_in_batch: The optimizer has stepped in a batch that the loop has not ended.
             may_differ: A trainer may have given each rank its own weights since the last exchange.
+            ends_all: Ranks that still train must end with this one.
         """
         assert not self._lag.is_active
         final_digests: list[Digest] = []
 
         def check(digests: dict[int, Digest]) -> None:
             """Raises an error if another rank still trains. Otherwise keeps the ranks' checksums for the comparison."""
-            self._checks.require_all_finished(digests, self._owner.steps)
-            final_digests[:] = digests.values()
+            if not ends_all:
+                self._checks.require_all_finished(digests, self._owner.steps)
+            final_digests[:] = [digest for digest in digests.values() if digest.finished]
 
         if self._last_step:
             self.refresh()  # Converting the model to another type replaces its buffers.

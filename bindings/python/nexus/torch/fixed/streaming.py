@@ -15,7 +15,7 @@ from nexus.torch.core.model import ModelTensors, wait_for_gpus
 from nexus.torch.core.rank import Refusal, log
 from nexus.torch.core.state import State
 from nexus.torch.fixed.base import BaseParameters, checksum
-from nexus.torch.fixed.exchange import Clock, Cycle, Digest, DigestCheck, Exchange, ReadState
+from nexus.torch.fixed.exchange import Clock, Cycle, Digest, DigestCheck, Exchange, Rank0Ended, ReadState
 from nexus.torch.fixed.handover import StateSender
 from nexus.torch.fixed.history import CycleHistory
 from nexus.torch.fixed.interval import SyncInterval
@@ -30,6 +30,8 @@ from nexus.torch.legacy import RELEASE_0_4
 
 def _check_headers(headers: SyncHeaders, check: DigestCheck) -> None:
     """Raises an error if the ranks' scripts have diverged, or have unfrozen parameters at different steps."""
+    if 0 not in headers.ranks:
+        raise Rank0Ended("rank 0 has ended the training")
     check(headers.digests)
     if len({(header.level, header.grows) for header in headers.training.values()}) > 1:
         raise Refusal(
@@ -259,6 +261,8 @@ class StreamingExchange(Exchange):
             # A rank that restarts reads the first model from the aggregators, so a deferred upload must happen.
             self._base.start_upload()
             self._base.wait_for_upload()
+            if headers.training:  # These ranks end when they miss this process.
+                return True
             if headers.is_end:
                 self._journal.write_mark("end", Mark(headers=headers))
                 return {header.checksum for header in headers.ranks.values()} == {own_checksum}

@@ -44,6 +44,8 @@ _BEST_CHECKPOINT_FIELDS = ("best_metric", "best_model_checkpoint", "best_global_
 _TRAINING_LENGTH_METHOD = "set_initial_training_values"
 #: The trainer's method that adds the tokens of a batch to ``num_input_tokens_seen``. Older versions lack it.
 _COUNT_TOKENS_METHOD = "_track_num_input_tokens"
+#: A rank that joins an elastic training gets so many of the last entries of ``log_history``.
+_SHARED_LOGS = 40
 log = logging.getLogger("nexus")
 
 
@@ -582,6 +584,7 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
         self._joined_step = 0  # The steps up to here were made before this rank joined.
         self._step_increment = 0  # By how much the current step advances ``global_step``.
         self._has_trained = False  # This rank has made a step that was not void.
+        self._shared_logs: list[dict[str, Any]] = []
 
     def _list_event_hooks(self) -> dict[str, Callable[..., Any]]:
         return {**super()._list_event_hooks(), "on_epoch_end": self._announce_epoch_end}
@@ -669,11 +672,14 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **trainer_objects: Any) -> None:
         """Starts the run. A restarted rank also looks for its best checkpoint, and warns if it finds none."""
+        self._run.state["trainer.log_history"] = self._shared_logs
         self._start_run(state, trainer_objects)
         if self._run.attempt > 0:
             self._restore_best_checkpoint_fields(args, state)
             if self._run.progress and not state.best_model_checkpoint:
                 self._warn_of_lost_best_checkpoint(args)
+        last_step = max((entry.get("step", 0) for entry in state.log_history), default=0)
+        state.log_history += [entry for entry in self._shared_logs if entry.get("step", 0) > last_step]
 
     def _restore_best_checkpoint_fields(self, args: Any, state: Any) -> None:
         """Tells a restarted trainer which checkpoint was the best, as its last checkpoint on disk records it.
@@ -802,6 +808,11 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
 
         A rank that starts only to save the model knows nothing of the training, but its evaluations are valid.
         """
+        self._shared_logs[:] = [
+            {name: value for name, value in entry.items() if type(value) in (int, float)}
+            for entry in state.log_history[-_SHARED_LOGS:]
+            if "train_runtime" not in entry
+        ]
         is_about_training = "loss" in logs or "train_loss" in logs
         if self._has_trained or not is_about_training:
             super().on_log(args, state, control, logs)

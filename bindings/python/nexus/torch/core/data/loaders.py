@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 import torch
@@ -105,6 +105,13 @@ def copy_loader(loader: Any, **attributes: Any) -> Any:
         inner_copy = copy_loader(vars(loader)[name], **attributes)
         return copy_as(loader, type(loader), **{name: inner_copy})
     return copy_as(loader, type(loader), _iterator=None, **attributes)
+
+
+def load_batch(loader: Any, indices: Any, iterate: Callable[[Any], Iterator[Any]] = iter) -> Any:
+    """Returns the batch for an item of the loader's sampler, and leaves the loader and its generator as they are."""
+    sampler = {sampler_name(base_loader(loader)): [indices]}
+    (batch,) = iterate(copy_loader(loader, num_workers=0, persistent_workers=False, generator=None, **sampler))
+    return batch
 
 
 def find_length(loader: Any) -> int | None:

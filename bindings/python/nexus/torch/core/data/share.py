@@ -175,10 +175,10 @@ class Share:
         index = position + offset * (self._processes - 1) + replica.process % self._processes
         return self._take_items(order, index % self.count(order, index, index + 1))
 
-    def take_first(self) -> Any:
-        """Returns the first batch of the epoch, as a loader without workers expects it from its sampler."""
+    def take(self, index: int) -> Any:
+        """Returns a batch of the epoch, as a loader without workers expects it from its sampler."""
         take = self._take_items if self._script_length else self._take_own_items
-        return self.pack_for_loader(take(self.draw(), 0), worker_seed=None)
+        return self.pack_for_loader(take(self.draw(), index), worker_seed=None)
 
     def begin(self, number: int) -> None:
         """Prepares the epoch with this number. Its order is drawn when it is first needed."""

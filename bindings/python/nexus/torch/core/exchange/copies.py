@@ -10,7 +10,7 @@ import ctypes
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 import torch
@@ -29,6 +29,18 @@ _WSL_DEVICE = "/dev/dxg"
 _WSL_PINNED_BYTES_MAX = 128 << 20
 #: The pinned arrays, by address. The CUDA driver knows them, so they must never be freed.
 _pinned: dict[int, torch.Tensor] = {}
+#: Has an item within ``hide_writes``.
+_hiding: list[None] = []
+
+
+@contextmanager
+def hide_writes() -> Iterator[None]:
+    """Keeps autograd from noticing writes into the model, so that a script can still use the graph of its batch."""
+    _hiding.append(None)
+    try:
+        yield
+    finally:
+        _hiding.pop()
 
 
 class Span(NamedTuple):
@@ -98,7 +110,7 @@ def _cut_into_pieces(tensor: torch.Tensor, span: Span, writes: bool) -> Iterator
     Every process that holds a shard ``writes`` it, but only its owner reads it.
     """
     shard = shards.locate(tensor)
-    values = as_real(shard.values)
+    values = as_real(shard.values).data if _hiding else as_real(shard.values)
     shard_offset = shard.offset * 2 if tensor.is_complex() else shard.offset
     # These three positions are indices of the flat array.
     shard_start = span.place.start - span.first + shard_offset

@@ -293,6 +293,7 @@ class SavedClock(Record):
         is_after_loop: The script was not in a step, and its variables were not saved.
         rota: In a fixed job, the stored form of a ``Rota``.
         processes: For a framework, those of a rank, which make each step together. Otherwise 0.
+        first_place: The counts of the script's loops at the first step of the training, unless all were 0.
     """
 
     steps: int = 0
@@ -303,6 +304,7 @@ class SavedClock(Record):
     is_after_loop: bool = False
     rota: State | None = None
     processes: int = 0
+    first_place: bytes | None = None
 
 
 @dataclass
