@@ -31,6 +31,8 @@ _FINAL_WRITERS = 3
 _FINAL_COPY_WAIT_S = 30.0
 #: In this time a due report leaves for the coordinator.
 _REPORT_S = 0.01
+#: A rank that has joined knows a position in the data only after some merges of its own. So many cycles leave a margin.
+_POSITION_CYCLES = 8
 
 
 @dataclass
@@ -99,9 +101,10 @@ def _choose_file_progress(status: Status, is_last: bool) -> int:
     """Returns the number in the name of a checkpoint. The checkpoint with the highest number is the newest.
 
     The progress of the group includes batches that are not merged yet, so the weights can change without new progress.
-    The last checkpoint of a rank must still replace an earlier checkpoint with the same progress.
+    The last checkpoint of a rank must still replace an earlier checkpoint with the same progress, and
+    that of the leader one of a former leader.
     """
-    return status.progress if is_last else status.progress - 1
+    return status.progress if is_last and status.is_leader else status.progress - 1
 
 
 class CheckpointWriter:
@@ -130,6 +133,7 @@ class CheckpointWriter:
         self._recorded_exchange: tuple[int, int] | None = None  # the timeline and the progress that the worker knows
         self._is_passed_over = False  # its link was too slow for the rounds, and it has led no training since
         self._first_led_progress: int | None = None  # when this rank has become the leader
+        self._last_led_cycle: int | None = None
         self.checkpoint = GroupCheckpoint(group, self._make_model_index)
 
     def is_of_same_model(self, checkpoint: ElasticCheckpoint) -> bool:
@@ -150,7 +154,14 @@ class CheckpointWriter:
 
     def _has_progress_to_save(self, status: Status, is_last: bool) -> bool:
         """Returns whether this rank writes the checkpoints, and a new checkpoint would replace the newest one."""
-        return self._is_writer(status) and _choose_file_progress(status, is_last) > self.saved_progress
+        is_writer = self._is_writer(status) or (is_last and self._stands_in(status))
+        return is_writer and _choose_file_progress(status, is_last) > self.saved_progress
+
+    def _stands_in(self, status: Status) -> bool:
+        """Returns whether the job ends so soon after this rank has led that the new leader may know no position."""
+        if status.is_leader or self._is_passed_over or self._last_led_cycle is None:
+            return False
+        return is_job_ending() and status.cycle <= self._last_led_cycle + _POSITION_CYCLES
 
     def _locate_on_aggregators(self, timeline: int) -> AggregatorParts:
         """Returns, for each flat array of the base, the names and sizes of its fragments on the aggregators."""
@@ -167,7 +178,9 @@ class CheckpointWriter:
         if not status.is_leader:
             self._is_passed_over = self._coordinator.links().role is not Role.PROMPT
             self._first_led_progress = None
-        elif self._first_led_progress is None:
+            return
+        self._last_led_cycle = status.cycle
+        if self._first_led_progress is None:
             self._first_led_progress = status.progress
         elif status.progress != self._first_led_progress:
             self._is_passed_over = False
