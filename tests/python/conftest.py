@@ -53,6 +53,7 @@ def keep_torch(monkeypatch: pytest.MonkeyPatch) -> None:
         for owner, names in (
             (torch, ["save"]),
             (torch.nn.Module, ["__call__", "state_dict", "load_state_dict"]),
+            (sys.modules["itertools"], ["cycle"]),
             (torch.autograd, ["backward", "grad"]),
             (torch.nn.utils, ["clip_grad_norm_"]),
             (getattr(torch.amp, "GradScaler", torch.cuda.amp.GradScaler), ["step", "unscale_", "update"]),

@@ -30,6 +30,12 @@ def test_the_next_seeds_pass(engine):
     assert simulate(engine, "41..150") == "110 of 110 seeds pass\n"
 
 
+@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("last", [4, pytest.param(24, marks=pytest.mark.nightly)])
+def test_ranks_with_several_processes_pass(engine, last):
+    assert simulate(engine, f"1..{last}", "--processes", "2") == f"{last} of {last} seeds pass\n"
+
+
 def test_seeds_that_have_found_rare_faults_pass():
     assert simulate("elastic", "325", "340", "532", "598", "739", "917", "1229", "1236") == "8 of 8 seeds pass\n"
 

@@ -15,14 +15,15 @@ def parse_seeds(text):
     return seeds
 
 
-def passes(engine, seed, is_verbose):
-    drawn = scenario.draw(engine, seed)
+def passes(engine, seed, processes, is_verbose):
+    drawn = scenario.draw(engine, seed, processes)
     if is_verbose:
         print(drawn, flush=True)
     failure = runner.run(drawn, is_verbose=is_verbose)
     if failure:
         faults = [fault.kind for fault in drawn.faults]
-        print(f"tests/simulate {engine} {seed}  # {drawn.loop} {faults}: {failure}", flush=True)
+        option = f" --processes {processes}" * (processes > 1)
+        print(f"tests/simulate {engine} {seed}{option}  # {drawn.loop} {faults}: {failure}", flush=True)
     return not failure
 
 
@@ -41,14 +42,15 @@ def main():
     parser.add_argument("engine", choices=("fixed", "elastic"))
     parser.add_argument("seeds", type=parse_seeds, nargs="+", help="such as 7, or 1..2000")
     parser.add_argument("--planted", action="store_true", help="search for each fault of planted.py instead")
+    parser.add_argument("--processes", type=int, default=1, help="of each rank")
     arguments = parser.parse_args()
     seeds = [seed for some in arguments.seeds for seed in some]
     is_verbose = len(seeds) == 1
-    runner.prepare(copies=0 if is_verbose else 8)
+    runner.prepare(copies=0 if is_verbose else 8 * arguments.processes)
     if arguments.planted:
         results = [finds(name, one, seeds) for name, one in planted.PLANTS.items() if one.engine == arguments.engine]
     else:
-        results = [passes(arguments.engine, seed, is_verbose) for seed in seeds]
+        results = [passes(arguments.engine, seed, arguments.processes, is_verbose) for seed in seeds]
         print(f"{sum(results)} of {len(seeds)} seeds pass")
     return not all(results)
 

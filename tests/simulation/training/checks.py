@@ -18,6 +18,10 @@ def _find_numbers(training, pattern):
     return [int(found[1]) for line in training.lines if (found := re.search(pattern, line.text))]
 
 
+def _count_lacking(training):
+    return sum(_find_numbers(training, r"lacks up to (\d+) batches")) * training.scenario.processes
+
+
 def _ends_early(process):
     return any(
         line.process is process and "rank 0 has ended the training" in line.text for line in process.training.lines
@@ -53,6 +57,11 @@ def check_one_model(training):
     if training.scenario.is_elastic and training.scenario.loop == "steps" and training.has_struck("stall", "freeze"):
         finishers = [first]  # the others wait only some seconds for the last steps of a rank
     models = {str(process): process.result.model for process in finishers}
+    for process in finishers:  # the buffers of process 0 count, as in DistributedDataParallel
+        for other in process.followers:
+            assert other.result, f"process {other.number} of {process} has not ended its loop"
+            assert other.result[1:] == process.result[1:], f"wrong clock: the processes of {process} differ"
+            models[f"process {other.number} of {process}"] = {**other.result.model, "mean": process.result.model["mean"]}
     models |= {name: torch.load(first.folder / name) for name in ("model.pt", "common.pt")}
     assert job.newest_copy, "the job has left no model"
     models["job model"] = job.newest_copy.model
@@ -98,12 +107,12 @@ def _list_losses(training):
 
 
 def check_progress(training):
-    skipped = 0 if training.scenario.takes_plain_means else sum(_find_numbers(training, r"lacks up to (\d+) batches"))
+    skipped = 0 if training.scenario.takes_plain_means else _count_lacking(training)
     scenario = training.scenario
     if not scenario.is_elastic:
         # A checkpoint within a step has its batches as gradients. The last round of an epoch counts for all ranks.
-        skipped += (scenario.accumulated - 1) * len(scenario.machines)
-        skipped += scenario.epochs * (-scenario.batches % (scenario.accumulated * len(scenario.machines)))
+        skipped += (scenario.accumulated - 1) * scenario.processes * len(scenario.machines)
+        skipped += scenario.epochs * (-scenario.batches % (scenario.step_batches * len(scenario.machines)))
     for job in training.jobs:
         for copy in job.copies:
             if _counts_lost_batches(training) and any(time < copy.time for time in _list_losses(training)):
@@ -142,23 +151,23 @@ def check_fixed_batches(training):
     for process in _list_finishers(training.jobs[-1], training):
         result = process.result
         assert result.progress == scenario.total, f"{process} ends at progress {result.progress}"
-        all_steps = scenario.total // scenario.accumulated
+        all_steps = scenario.total // scenario.step_batches
         own_steps = len(range(process.rank, all_steps, ranks))
         steps = result.optimizer_steps, result.scheduler_steps
         expected = own_steps, all_steps if scenario.has_one_clock else own_steps
-        if scenario.batches % (ranks * scenario.accumulated) == 0:
+        if scenario.batches % (ranks * scenario.step_batches) == 0:
             assert steps == expected, (
                 f"wrong state: the optimizer and the scheduler of {process} have made {steps} steps"
             )
     if not scenario.takes_plain_means:
         return
     counts = _list_fixed_counts(scenario, result.model)
-    lost, told = int((counts == 0).sum(1).max()), sum(_find_numbers(training, r"lacks up to (\d+) batches"))
-    begun = (scenario.accumulated - 1) * len(_find_numbers(training, r"lacks up to (\d+) batches"))  # of a lost step
+    lost, told = int((counts == 0).sum(1).max()), _count_lacking(training)
+    begun = (scenario.accumulated - 1) * scenario.processes * len(_find_numbers(training, r"lacks up to (\d+) batches"))  # of a lost step
     assert lost <= told + begun, f"lost batches: {lost}, and the log names {told}"
     assert training.strikes or not told, "lost batches: the log names some without a fault"
     repeated = (counts.sum(1) - scenario.total).round(decimals=1).tolist()
-    if told and scenario.batches % (ranks * scenario.accumulated):  # a rank with fewer batches gets their mean too
+    if told and scenario.batches % (ranks * scenario.step_batches):  # a rank with fewer batches gets their mean too
         return
     assert not any(repeated) or repeated in _list_announced_repeats(training), f"repeated batches: {repeated}"
     assert told or torch.equal(counts, counts.round()), f"a batch counts in part: {counts.tolist()}"
@@ -198,6 +207,7 @@ def check_elastic_batches(training):
         told = max(_find_numbers(training, r"(\d+) batches were trained twice"))
         # A rank with other batches fills its last steps of an epoch, and may leave a unit unfinished.
         others = [process.batch_size for process in training.processes if process.batch_size != unit]
+        others += [scenario.step_batches] * len(training.processes) * (scenario.processes > 1)
         spare = scenario.epochs * sum(unit + 3 * size for size in others)
         repeated = sum(samples.values()) - scenario.total
         assert repeated <= told * unit + spare, (

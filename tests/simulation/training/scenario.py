@@ -60,6 +60,7 @@ class Scenario:
     loop: str = "two lines"
     style: str = "own steps"
     accumulated: int = 1  # batches in a step
+    processes: int = 1  # of each rank
     epochs: int = 2
     batches: int = 24  # of an epoch, if each has one sample
     fragments: int = 2
@@ -74,6 +75,10 @@ class Scenario:
     @property
     def total(self):
         return self.epochs * self.batches
+
+    @property
+    def step_batches(self):
+        return self.accumulated * self.processes
 
     @property
     def batch_sizes(self):
@@ -138,7 +143,7 @@ def _draw_unequal_links(chance, scenario):
         machine.bytes_per_s = round(4 * SLOTS * scenario.fragments / exchange_s / (1 if scenario.is_lossless else 4))
 
 
-def draw(engine, seed):
+def draw(engine, seed, processes=1):
     chance = random.Random(f"{engine} {seed}")
     is_elastic = engine == "elastic"
     step_s = chance.choice([0.02, 0.1, 0.4])
@@ -167,7 +172,11 @@ def draw(engine, seed):
         min_ranks=min(chance.choice([1, 1, 2]), len(machines)),
     )
     scenario.faults = [_draw_fault(chance, scenario) for _ in range(chance.choice([0, 1, 1, 1, 2, 2, 3]))]
-    if is_elastic and scenario.loop not in ("steps", "stream") and seed % 3 == 0:
+    if processes > 1:
+        scenario.processes, scenario.loop = processes, "two lines"
+        scenario.batches *= processes
+        scenario.accumulated = random.Random(f"accumulated {seed}").choice([1, 1, 2, 3])
+    elif is_elastic and scenario.loop not in ("steps", "stream") and seed % 3 == 0:
         _draw_batch_sizes(random.Random(f"batches {seed}"), scenario)
     elif scenario.loop in ("two lines", "stream"):
         scenario.accumulated = random.Random(f"accumulated {seed}").choice([1, 1, 2, 3])

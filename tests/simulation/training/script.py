@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 import torch
-from torch.utils.data import DataLoader, IterableDataset
+from torch.utils.data import DataLoader, DistributedSampler, IterableDataset
 
 from training.scenario import SLOTS, UNIT
 
@@ -19,7 +19,17 @@ class Counters(torch.nn.Module):
     def forward(self, epoch, batch, place):
         slot = self._observer().step(self, epoch, torch.as_tensor(batch).unique().tolist(), place)
         self.mean.add_(slot / SLOTS).div_(2)
-        return self.counts[:, slot].sum() + (0 if self.thawed is None else self.thawed[slot])
+        counts, thawed = self._share("counts"), self._share("thawed")
+        return counts[:, slot].sum() + (0 if thawed is None else thawed[slot])
+
+    def _share(self, name):
+        """Returns a parameter whose gradient the processes of the rank add up."""
+        parameter, process = getattr(self, name), self._observer()
+        if process.size == 1 or parameter is None or not parameter.requires_grad:
+            return parameter
+        view = parameter.view_as(parameter)
+        view.register_hook(lambda gradient: process.add_gradients(name, gradient))
+        return view
 
 
 class Adder(torch.optim.Optimizer):
@@ -82,6 +92,8 @@ class Script:
             samples = [torch.full((16,), sample) for sample in samples]  # some streams have tensors as samples
         if scenario.loop == "stream":
             self.loader = DataLoader(Stream(samples))
+        elif observer().size > 1:
+            self.loader = DataLoader(samples, sampler=DistributedSampler(samples, observer().size, observer().number))
         else:
             self.loader = DataLoader(samples, observer().batch_size, shuffle=True)
 
@@ -177,6 +189,7 @@ class Script:
     def main(self):
         run, count = self.loop()
         self.observer().end_loop(self, run.progress, count)
-        if run.rank == 0:
+        if run.rank == 0 and run.process == 0:
             torch.save(self.model.state_dict(), "model.pt")
+        if run.rank == 0:
             run.save("common.pt")

@@ -1,7 +1,9 @@
 """Puts the virtual kernel below Python's library, and gives each process its own global state."""
 
 import atexit
+import fcntl
 import functools
+import itertools
 import math
 import os
 import random
@@ -24,7 +26,8 @@ _PATCHED = {
     (owner, name): getattr(owner, name)
     for owner, names in (
         (torch, ["save"]),
-        (torch.nn.Module, ["__call__", "state_dict"]),
+        (torch.nn.Module, ["__call__", "state_dict", "load_state_dict"]),
+        (itertools, ["cycle"]),
         (torch.autograd, ["backward", "grad"]),
         (torch.nn.utils, ["clip_grad_norm_"]),
         (_SCALER, ["step", "unscale_", "update"]),
@@ -93,6 +96,14 @@ def announce(function):
     return call
 
 
+def lock_file(file, operation, lock=fcntl.flock):
+    while True:
+        try:
+            return lock(file, operation | fcntl.LOCK_NB)
+        except BlockingIOError:
+            kernel.sleep(0.001)
+
+
 def install_clocks():
     """Call it before Nexus is imported, which keeps these functions."""
     time.monotonic = time.perf_counter = threading._time = read_clock
@@ -106,7 +117,7 @@ def install():
     threading.Thread, threading.Timer = Thread, Timer
     threading.current_thread = lambda: kernel.thread
     threading.main_thread = lambda: kernel.process.main
-    select.poll = Poll
+    select.poll, fcntl.flock = Poll, lock_file
     signal.getsignal, signal.signal = get_handler, set_handler
     signal.pthread_kill = os.kill = lambda _, number: kernel.process.send_signal(number)
     atexit.register = lambda *call: kernel.process.exit_hooks.append(functools.partial(*call))

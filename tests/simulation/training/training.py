@@ -2,12 +2,13 @@
 
 import logging
 import math
+import signal
 import sys
 import traceback
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from training import faults, packages, world
+from training import faults, followers, packages, world
 from training.job import Job
 from training.kernel import Thread, kernel, never, to_ns
 from training.scenario import ENDINGS, SLOTS
@@ -61,8 +62,10 @@ def _load_script():
 class OneMachine:
     """Runs the script without Nexus. It has ``places`` as in ``Step``, and ``end`` is the place after the loop."""
 
+    number, size = 0, 1
+
     def __init__(self, scenario, batch_size):
-        self.batch_size, self.places = batch_size, []
+        self.batch_size, self.places = batch_size * scenario.processes, []
         names = _load_script()
         script = names["Script"](scenario, lambda: self, names["WITHOUT_NEXUS"])
         self.end = script.loop()[1], script.schedule.last_epoch
@@ -75,8 +78,51 @@ class OneMachine:
         pass
 
 
+class Follower(PythonProcess):
+    """A further process of a rank. Its steps, its log and its errors count for the first one."""
+
+    def __init__(self, leader, number, environment):
+        self.leader, self.number, self.size, self.batch_size = leader, number, leader.size, leader.batch_size
+        self.log, self.on_exception, self.add_gradients = leader.log, leader.on_exception, leader.add_gradients
+        self.result = None
+        environment = {**environment, "NEXUS_PROCESS": str(number)}
+        super().__init__(leader.node, leader.folder, environment, packages.take(bool(leader.job.inherited)))
+        leader.training.prepare(self.modules)
+        self.main = Thread(self.run, (self._run_script,), process=self)
+        self.main.start()
+
+    def _run_script(self):
+        _load_script()["Script"](self.leader.job.scenario, lambda: self, self.modules["nexus.torch"]).main()
+
+    def exit(self, status):
+        """As a worker does, ends the whole rank if this process has failed."""
+        if status and not self.leader.is_stopped:
+            kernel.spawn(self.leader.exit, status)
+        super().exit(status)
+
+    def kill(self):
+        super().exit(-signal.SIGKILL)
+
+    def step(self, *arguments):
+        return self.leader.record_step(*arguments)
+
+    def test(self):
+        pass
+
+    def end_loop(self, script, progress, count):
+        self.result = _read_result(script, progress, count)
+
+
+def _read_result(script, progress, count):
+    model = {name: tensor.clone() for name, tensor in script.model.state_dict().items()}
+    steps = script.optimizer.state.get(script.model.counts, {}).get("steps", 0)
+    return Result(model, progress, steps, script.schedule.last_epoch, count)
+
+
 class RankProcess(PythonProcess):
-    """One attempt of a rank. Its script calls ``step``, ``test`` and ``end_loop``."""
+    """One attempt of a rank, and its first process. Its script calls ``step``, ``test`` and ``end_loop``."""
+
+    number = 0
 
     def __init__(self, training, job, rank):
         self.training, self.job, self.worker = training, job, rank.worker
@@ -100,6 +146,16 @@ class RankProcess(PythonProcess):
         kernel.mailboxes[self.node] = self._take_mail
         self.main = Thread(self.run, (self._run_script,), process=self)
         self.main.start()
+        self.leader, self.size = self, job.scenario.processes
+        self.add_gradients = followers.GradientSum(self.size).add
+        self.followers = [Follower(self, number, environment) for number in range(1, self.size)]
+        if self.followers:
+            followers.connect(self, self.followers)
+
+    def send_signal(self, number):
+        for follower in self.followers if kernel.process is kernel.cluster else ():
+            follower.send_signal(number)
+        super().send_signal(number)
 
     def __str__(self):
         return f"{self.job.id} rank {self.rank}.{self.attempt}"
@@ -143,6 +199,8 @@ class RankProcess(PythonProcess):
             self.trace(f"-- ends with {status}")
             self.ended = kernel.now
             world.crash(self.node)
+            for follower in self.followers if status else ():
+                follower.kill()
         super().exit(status)
 
     # ---- faults ----
@@ -178,14 +236,18 @@ class RankProcess(PythonProcess):
         self.work.append((kernel.now, kernel.now + seconds))
         kernel.sleep(seconds)
 
-    def step(self, model, epoch, samples, place):
+    def record_step(self, model, epoch, samples, place):
         """Returns the counter of a step: in a fixed job that of its batch, and in an elastic job a new one."""
         scenario, steps = self.job.scenario, self.training.steps
         slot = len(steps) if scenario.is_elastic else epoch * scenario.batches + samples[0]
         assert slot < SLOTS, "the job makes far too many steps"
         steps.append(Step(kernel.now, self, epoch, samples, model.counts.detach().clone(), place))
         self.trace(f"-- counter {slot}: epoch {epoch}, samples {samples}, at {place}")
-        self._reach(len(steps))
+        return slot
+
+    def step(self, *arguments):
+        slot = self.record_step(*arguments)
+        self._reach(len(self.training.steps))
         self._compute(self.worker.machine.step_s * kernel.chance.uniform(0.9, 1.1))
         return slot
 
@@ -194,17 +256,16 @@ class RankProcess(PythonProcess):
         self._compute(self.job.scenario.test_s)
 
     def end_loop(self, script, progress, count):
-        model = {name: tensor.clone() for name, tensor in script.model.state_dict().items()}
-        steps = script.optimizer.state.get(script.model.counts, {}).get("steps", 0)
-        self.result = Result(model, progress, steps, script.schedule.last_epoch, count)
-        self.trace(f"-- has the sum {float(model['counts'].sum())} after its loop, at progress {progress}")
+        self.result = _read_result(script, progress, count)
+        self.trace(f"-- has the sum {float(self.result.model['counts'].sum())} after its loop, at progress {progress}")
         self._reach("end")
         self._compute(self.job.scenario.test_s)
 
 
 class _LogHandler(logging.Handler):
     def handle(self, record):
-        kernel.process.log(f"{record.levelname.lower()}: {record.getMessage()}")
+        if kernel.process.number == 0 or record.levelno >= logging.ERROR:
+            kernel.process.log(f"{record.levelname.lower()}: {record.getMessage()}")
 
 
 class Training:
@@ -249,7 +310,10 @@ class Training:
         return job
 
     def run(self):
-        logging.getLogger("nexus").addHandler(_LogHandler())
+        log = logging.getLogger("nexus")
+        log.addHandler(_LogHandler())
+        log.setLevel(logging.INFO)
+        log.setLevel = lambda _: None  # all processes share it
         sys.unraisablehook = lambda event: kernel.process.on_exception(event.exc_value)
         job = self._run_job(packages.FIRST_JOB)
         if job.phase != "succeeded" and self.has_struck(*ENDINGS):

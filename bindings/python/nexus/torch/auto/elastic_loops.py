@@ -322,7 +322,8 @@ class ElasticLoaderLoop(ScriptLoop):
         batches = driver.prepare_batches(loader)
         assert batches is not None
         self._batches = batches
-        if load_last := getattr(batches, "load_last", None):
+        load_last: Any = getattr(batches, "load_last", None)
+        if load_last:
             self.clock.short_batch = ShortBatch(loader, lambda: load_last(self.count_epochs() - 1))
         self._training_sites: set[object] = set()  # The loops of the script that have trained.
         self._latest_epoch: GroupEpoch | None = None

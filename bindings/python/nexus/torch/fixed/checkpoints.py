@@ -143,9 +143,10 @@ def log_skipped_batches(rank: int, batches: int) -> None:
     if batches > 0:
         log.info(
             "rank %d continues at the position of another rank, so the model lacks up to %d batches of its share "
-            "of the data",
+            "of the data%s",
             rank,
             batches,
+            " for each of its processes" * (replica.size > 1),
         )
 
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, NamedTuple
 
 import torch
 
-from nexus.errors import Invalid, Unavailable
+from nexus.errors import Invalid, NotFound, Unavailable
 from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import DividedData, Position, Share, Stream, resize_data
@@ -216,7 +217,13 @@ class FixedDriver(driver.JobDriver):
 
     @activity.exchanging
     def agree(self, name: str, offer: torch.Tensor) -> None:
-        self.group.parameters(offer, name=name)
+        """A rank that repeats the first cycles calls this alone. It keeps its offer if the aggregators have none."""
+        if not self._learner.exchange.is_behind:
+            self.group.parameters(offer, name=name)
+            return
+        with suppress(NotFound):
+            self.group.base(offer, name=name, create=False)
+        self.group.release_base(name)
 
     def resize_script(self, ratio: float, saved: Snapshot) -> None:
         """Converts the position of a job of another size, whose script has got ``1 / ratio`` times the batches."""
