@@ -8,7 +8,7 @@ import weakref
 from collections.abc import Iterator
 from typing import Any
 
-from torch.utils.data.dataloader import _BaseDataLoaderIter
+from torch.utils.data import dataloader
 
 from nexus.torch.auto import frames
 from nexus.torch.core.data import loaders
@@ -19,7 +19,8 @@ def find_open(loader: Any) -> list[Any]:
     sampler = next(loaders.samplers(loader), None) if loaders.base_loader(loader) is loader else None
     if sampler is None:
         return []
-    iterators = (one for one in gc.get_objects() if issubclass(type(one), _BaseDataLoaderIter))
+    kinds = {id(kind) for kind in vars(dataloader).values() if type(kind) is type and issubclass(kind, Iterator)}
+    iterators = (one for one in gc.get_objects() if id(type(one)) in kinds)
     return [one for one in iterators if any(value is sampler for value in vars(one).values())]
 
 

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import torch
 
-from nexus.errors import Invalid, NotFound, Unavailable
+from nexus.errors import Invalid, Unavailable
 from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import DividedData, Position, Share, Stream, resize_data
@@ -37,6 +37,8 @@ from nexus.torch.fixed.learner import FixedLearner
 from nexus.torch.legacy import RELEASE_0_4
 
 __all__ = ["Digest", "FixedDriver", "FixedLoop"]
+
+_AGREEMENT_S = 10.0
 
 
 class FixedLoop(driver.Loop):
@@ -217,13 +219,11 @@ class FixedDriver(driver.JobDriver):
 
     @activity.exchanging
     def agree(self, name: str, offer: torch.Tensor) -> None:
-        """A rank that repeats the first cycles calls this alone. It keeps its offer if the aggregators have none."""
-        if not self._learner.exchange.is_behind:
-            self.group.parameters(offer, name=name)
-            return
-        with suppress(NotFound):
-            self.group.base(offer, name=name, create=False)
-        self.group.release_base(name)
+        """If the aggregators have lost the values, a restarted rank may be alone in this call. Its offer then stays."""
+        values = offer.clone()
+        with suppress(TimeoutError):
+            self.group.parameters(values, name=name, async_op=True).wait(_AGREEMENT_S if self.group.attempt else None)
+            offer.copy_(values)
 
     def resize_script(self, ratio: float, saved: Snapshot) -> None:
         """Converts the position of a job of another size, whose script has got ``1 / ratio`` times the batches."""

@@ -177,11 +177,6 @@ class Exchange:
         return 0
 
     @property
-    def is_behind(self) -> bool:
-        """Whether the other ranks have begun an exchange that this rank has yet to repeat."""
-        return False
-
-    @property
     def every(self) -> int:
         """The number of batches from the beginning of the last exchange to the beginning of the next exchange."""
         return int(self._interval.every)

@@ -57,11 +57,6 @@ class CycleHistory:
             return _Phase.REPLAYING
         return _Phase.REPEATING if self._open_headers else _Phase.LIVE
 
-    @property
-    def is_behind(self) -> bool:
-        """Whether the group has begun a cycle that this rank has yet to repeat."""
-        return self._phase is not _Phase.LIVE
-
     def _check(self) -> None:
         if self._phase is not _Phase.LIVE:
             assert self.replayed

@@ -74,10 +74,6 @@ class StreamingExchange(Exchange):
     def level(self) -> int:
         return self._base.layout.level
 
-    @property
-    def is_behind(self) -> bool:
-        return self._history.is_behind
-
     def join(self, compare_models: Callable[[], None]) -> State:
         joining = Joining(
             self._group,
