@@ -72,7 +72,6 @@ PROGRAMS = {
         Size(512, 1e-2, 80),
         Size(512, 1e-3, 320),  # the other rank does not wait for a restart, which takes as long as 100 steps
         "draws",
-        warning="the script has ended between two exchanges",
     ),
     "fsdp2": Program("language", "texts", "language", Size(260, 1e-2), Size(100, 1e-3), torchrun=True),
 }

@@ -61,7 +61,10 @@ def check_one_model(training):
         for other in process.followers:
             assert other.result, f"process {other.number} of {process} has not ended its loop"
             assert other.result[1:] == process.result[1:], f"wrong clock: the processes of {process} differ"
-            models[f"process {other.number} of {process}"] = {**other.result.model, "mean": process.result.model["mean"]}
+            models[f"process {other.number} of {process}"] = {
+                **other.result.model,
+                "mean": process.result.model["mean"],
+            }
     models |= {name: torch.load(first.folder / name) for name in ("model.pt", "common.pt")}
     assert job.newest_copy, "the job has left no model"
     models["job model"] = job.newest_copy.model
@@ -163,7 +166,9 @@ def check_fixed_batches(training):
         return
     counts = _list_fixed_counts(scenario, result.model)
     lost, told = int((counts == 0).sum(1).max()), _count_lacking(training)
-    begun = (scenario.accumulated - 1) * scenario.processes * len(_find_numbers(training, r"lacks up to (\d+) batches"))  # of a lost step
+    begun = (
+        (scenario.accumulated - 1) * scenario.processes * len(_find_numbers(training, r"lacks up to (\d+) batches"))
+    )  # of a lost step
     assert lost <= told + begun, f"lost batches: {lost}, and the log names {told}"
     assert training.strikes or not told, "lost batches: the log names some without a fault"
     repeated = (counts.sum(1) - scenario.total).round(decimals=1).tolist()
