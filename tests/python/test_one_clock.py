@@ -6,9 +6,11 @@ from unittest import mock
 import pytest
 import torch
 from torch import nn
+from torch.utils.data import DataLoader
 
-from nexus.torch.auto.clock import Clock
+from nexus.torch.auto.clock import Clock, ShortBatch
 from nexus.torch.auto.discovered_state import DiscoveredState
+from nexus.torch.auto.rewind import VoidTests
 from nexus.torch.auto.skipping import Turn
 from nexus.torch.core.data import Rota
 from nexus.torch.core.state.first_rate import RateHistory
@@ -123,3 +125,50 @@ def test_a_rank_takes_the_rate_of_rank_0(has_formula):
         rates.record(step)
         rates.follow(step - 2, 0.999 ** (step - 2) * (0.1 if step >= 10 else 1))
     assert group["lr"] == pytest.approx(0.1 * 0.999**19, rel=0.01)
+
+
+class Graphs:
+    """A batch whose tensors Nexus cannot see."""
+
+    def __init__(self, samples):
+        self.x = torch.stack(samples)
+
+
+class GraphModel(nn.Linear):
+    def forward(self, batch):
+        return super().forward(batch.x if isinstance(batch, Graphs) else batch)
+
+
+@pytest.mark.parametrize(("collate", "samples"), [(torch.stack, 11), (Graphs, 12)])
+def test_a_skipped_last_batch_is_short_if_its_size_can_be_seen(collate, samples):
+    model, loader = GraphModel(2, 1), DataLoader(list(torch.randn(11, 2)), 4, collate_fn=collate)
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    clock = Clock(DiscoveredState([optimizer], []), mock.Mock(before_step=lambda *_: True))
+    clock.short_batch = ShortBatch(loader, lambda: list(loader)[-1])
+    clock.watch_steps()
+    clock.skipper.install()
+    clock.begin_iteration()
+    count = 0
+    for position in range(3):
+        output = model(clock.repeat(position == 2) if position else clock.give(next(iter(loader))))
+        output.sum().backward()
+        optimizer.step()
+        count += len(output)
+    assert count == samples
+    clock.begin_batch(Turn.SKIP)
+    assert len(model(list(loader)[-1])) == 3, "a batch of the script's own reader is computed"
+
+
+def test_catching_up_undoes_the_patience_but_not_a_count_of_epochs():
+    model = nn.Linear(1, 1)
+    state, skipper = DiscoveredState([torch.optim.SGD(model.parameters(), 0.1)], []), mock.Mock()
+    tests = VoidTests(state.variables, skipper)
+    tests.begin(is_at_start=True)
+    epochs = patience = 0
+    for _ in range(4):
+        skipper.on_look()
+        patience += epochs > 0
+        epochs += 1
+        tests.after_step()
+        tests.after_step()
+    assert (epochs, patience) == (4, 0)

@@ -76,6 +76,14 @@ def _is_equal(kept: torch.Tensor, given: torch.Tensor) -> bool:
     return is_same_memory or torch.equal(kept, given)
 
 
+def _list_objects(arguments: Any) -> list[Any]:
+    """Returns the objects that stand for a batch whose tensors Nexus cannot see, such as a graph."""
+    if not arguments or list_tensors(arguments):
+        return []
+    positional, named = arguments
+    return [value for value in (*positional, *named.values()) if hasattr(value, "__dict__")]
+
+
 class _Output:
     """One tensor that a call has returned."""
 
@@ -116,6 +124,7 @@ class _Call:
     def __init__(self, arguments: Any, result: Any):
         given = list_tensors(arguments)
         self.shapes = [tensor.shape for tensor in given]
+        self._objects = _list_objects(arguments)
         self.inputs: list[tuple[torch.Tensor, int]] | None = [(one.detach(), read_version(one)) for one in given]
         has_loss = any(tensor.dim() == 0 and tensor.requires_grad for tensor in list_tensors(result))
         self.outputs: list[_Output] = []
@@ -140,6 +149,8 @@ class _Call:
             return False
         if self.gives_whole_loss:
             return True
+        if list(map(id, _list_objects(arguments))) != list(map(id, self._objects)):
+            return False
         if self.inputs is None or not all(output.is_intact for output in self.outputs):
             return False
         return all(read_version(kept) == at and _is_equal(kept, new) for (kept, at), new in zip(self.inputs, given))

@@ -87,7 +87,8 @@ class ShortBatch:
         self.is_due = self._samples > 0
 
     def repeat(self) -> Any:
-        return map_tensors(torch.clone, self._load())
+        """Returns the batch if it is due, and if Nexus can tell it from a whole one. Otherwise None."""
+        return map_tensors(torch.clone, self._load()) if self.is_due and self.matches(self._load()) else None
 
 
 class Clock:
@@ -243,8 +244,9 @@ class Clock:
             self._repeat_generators()
         self.begin_batch(Turn.SKIP)
         short = self.short_batch if ends_epoch and not self.look_ahead else None
-        self.skipper.keeps_results = bool(short and short.is_due)
-        return short.repeat() if short and short.is_due else self._last_batch.repeat()
+        batch = short.repeat() if short else None
+        self.skipper.keeps_results = batch is not None
+        return self._last_batch.repeat() if batch is None else batch
 
     def begin_batch(self, turn: Turn) -> None:
         if self._first_draws == 0 and frames.is_in_plain_for():

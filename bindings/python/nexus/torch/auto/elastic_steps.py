@@ -61,7 +61,7 @@ class _ClaimingLoop(ScriptLoop):
         if epochs.target and not self._find_target_position(epochs.target):
             epochs.join()
         if driver.is_catching_up:
-            self._void_tests.begin()
+            self._void_tests.begin(is_at_start=not self.clock.steps)
         if not (is_valid and epochs.take(0, batches)):
             driver.counter.begin_batch(leases=None, void=True)
             return False

@@ -114,7 +114,7 @@ class FirstStep:
         if own and own.is_before(first):
             log.info("the loop of rank 0 has begun later, so rank %d skips the steps before that", driver.rank)
             self._target = first
-            self._void_tests.begin()
+            self._void_tests.begin(is_at_start=True)
             self._files.protect()
             self._files.track_writes()
         elif own and first.is_before(own) and not (driver.is_elastic or driver.attempt):

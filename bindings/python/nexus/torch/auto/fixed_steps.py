@@ -241,7 +241,7 @@ class FixedStepLoop(OwnStepLoop):
             driver.load_model()
             self.files.protect()
             self.files.track_writes()
-            self._void_tests.begin()
+            self._void_tests.begin(is_at_start=True)
         else:
             driver.save_state()
         self._begin_next_step()

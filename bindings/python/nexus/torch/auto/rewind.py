@@ -145,15 +145,19 @@ class VoidTests:
         self._skipper = skipper
         self._before_test: Values = {}
         self._after_test: Values = {}
+        self._awaits_first_test = False
+        self._counters: set[str] = set()
 
-    def begin(self) -> None:
+    def begin(self, is_at_start: bool = False) -> None:
+        """At its start a script has no best loss. So what its first test raises counts tests or epochs, and stays."""
+        self._awaits_first_test |= is_at_start
         self._skipper.is_catching_up = True
         self._skipper.on_look = self._remember
 
     def end(self) -> None:
         if self._skipper.is_catching_up:
             self._skipper.is_catching_up, self._skipper.on_look = False, None
-        self._before_test, self._after_test = {}, {}
+        self._before_test, self._after_test, self._awaits_first_test = {}, {}, False
 
     def _read(self) -> Values:
         return {key: value for key, value in self._variables.read().items() if type(value) in (int, float)}
@@ -176,6 +180,9 @@ class VoidTests:
             and (type(before) is float or value in (0, before + 1))
             and strip_scope(key) not in loop_variables
         }
-        self._variables.assign(SavedVariables(), former)
+        if self._awaits_first_test:
+            self._awaits_first_test = False
+            self._counters = {key for key, before in former.items() if type(before) is int and present[key] > before}
+        self._variables.assign(SavedVariables(), {key: former[key] for key in former.keys() - self._counters})
         self._before_test, self._after_test = {}, {}
         self.begin()

@@ -171,7 +171,8 @@ class Skipper:
             self._decide()
         key = id(module), has_graph, module.training
         if self.turn is Turn.SKIP and not is_test:
-            result = self._calls.replay(key, (arguments, options), needs_equal=self.has_missed)
+            given = arguments, options
+            result = MISSING if self.keeps_results else self._calls.replay(key, given, needs_equal=self.has_missed)
             if has_graph:
                 self._inputs_with_gradients += [one for one in list_tensors((arguments, options)) if one.requires_grad]
             if result is not MISSING:
