@@ -122,7 +122,8 @@ class AccelerateEpoch:
     def mark(self, is_last: bool) -> None:
         if self._loader is None:
             return
-        if not self._is_open:  # The iterator over this rank's own batches may end earlier.
+        # The iterator over this rank's own batches may end earlier, and Accelerate then forgets the loader.
+        if not self._is_open or self._loader.gradient_state.active_dataloader is None:
             self._is_open = True
             self._loader.begin()
         self._loader.gradient_state.active_dataloader.end_of_dataloader = is_last
