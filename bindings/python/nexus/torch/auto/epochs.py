@@ -41,6 +41,7 @@ class ScriptEpochs(EpochIterator):
         totals: The steps and the batches that the script had made at ``target``.
         on_self_resume: Is called if the script resumes from its own checkpoint, in an epoch after the target. With
             None, the listener detects that case.
+        is_interrupted: An exception, such as that of ``sys.exit``, has ended the last ``for`` over the loader.
         before_new_block: Is called before the rota begins anew within an epoch.
     """
 
@@ -65,6 +66,7 @@ class ScriptEpochs(EpochIterator):
         self.totals: Sequence[int] = ()
         self.on_self_resume: Callable[[], None] | None = None
         self.before_new_block: Callable[[], None] = lambda: None
+        self.is_interrupted = False
         self._seeds: EpochSeeds | None = None
         self._void_tests = VoidTests(script.variables, self.clock.skipper)
         self._training_sites: set[object] = set()
@@ -374,7 +376,8 @@ class ScriptEpochs(EpochIterator):
         position, clock = self.position, self.clock
         self._loop_has_batch = True
         is_finalizing = sys.is_finalizing  # A script may keep its iterator until the modules are gone.
-        is_exhausted = False
+        is_exhausted = self.is_interrupted = False
+        is_in_for = frames.is_in_plain_for()
         try:
             if self._must_skip_to(position):
                 yield from self._skip(loader, iter(range(position.batches_given)))
@@ -400,6 +403,7 @@ class ScriptEpochs(EpochIterator):
             # The loop has dropped its iterator. That ends the epoch, unless the cause may be an exception.
             if is_finalizing():
                 raise
+            self.is_interrupted = is_in_for and not frames.left_on_purpose()
             has_trained_all = self.share is not None and position.batches_given == len(self.share) and self.steps > 0
             is_live_epoch = position is self.position and not self.listener.is_catching_up
             if is_live_epoch and (has_trained_all or frames.left_by_break()):

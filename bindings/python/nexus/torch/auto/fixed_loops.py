@@ -294,8 +294,11 @@ class FixedLoaderLoop(TakingTurns):
         self._driver.save_state()
 
     def end_script(self) -> None:
-        """Merges the last steps of a loop that has ended within an epoch, as one over ``islice`` does."""
-        if self.has_one_clock and not self.is_catching_up:
+        """Merges the last steps of a loop that has ended within an epoch, as one over ``islice`` does.
+
+        An interrupted script may have failed. Its next attempt would not repeat that merge.
+        """
+        if self.has_one_clock and not (self.is_catching_up or self._epochs.is_interrupted):
             self.merge()
 
     def offer_saving(self, local_tensors: TensorsByName) -> None:
