@@ -75,13 +75,13 @@ def _write(path: Path, content: torch.Tensor) -> None:
 
 
 def _is_of_other_start(name: str, other: str) -> bool:
-    """Returns whether two folders may have one purpose, and be named by the time, by a count or at random."""
+    """Returns whether two names may be those of one folder in two starts, such as two times or exp and exp2."""
     is_generated = all(re.search(r"\d|^tmp", one) for one in (name, other))
     return name != other and (is_generated and len(name) == len(other) or name.rstrip(digits) == other.rstrip(digits))
 
 
 def _find_present_path(path: Path) -> Path:
-    """Returns where this start of the script expects a file, if it has made a folder like that of an earlier start."""
+    """Returns the path at which the script now expects a file. Its folder may have a new name at each start."""
     began = os.stat(os.environ["NEXUS_TASK_FILE"]).st_mtime if "NEXUS_TASK_FILE" in os.environ else math.inf
     for folder in reversed(path.parents[:-1]):
         new = [one for one in folder.parent.glob("*") if one.is_dir() and one.stat().st_mtime >= began]

@@ -73,7 +73,7 @@ class ClockedLoop(StepListener, Protocol):
 
 
 class FirstStep:
-    """Stands between a script and its loop until the script is at the first step. It is a listener of the clock."""
+    """Skips the script's steps until it reaches the first step of rank 0. It is a listener of the clock."""
 
     def __init__(self, driver: JobDriver, loop: ClockedLoop, variables: ScriptVariables, loader: Any, spare: Any):
         """``spare`` is a copy of the loader from before Nexus has divided it."""
@@ -112,14 +112,14 @@ class FirstStep:
             first = replica.lead("the first step", lambda: self._agree(own or _NOWHERE))
             clock.first_place = first.encode() if any(first.counts) else None
         if own and own.is_before(first):
-            log.info("the loop of rank 0 has begun later, so rank %d skips the steps before that", driver.rank)
+            log.info("rank 0 begins at a later step, so rank %d skips to that step", driver.rank)
             self._target = first
             self._void_tests.begin(is_at_start=True)
             self._files.protect()
             self._files.track_writes()
         elif own and first.is_before(own) and not (driver.is_elastic or driver.attempt):
             raise Refusal(
-                f"the loop of rank {driver.rank} begins later than that of rank 0, probably because only its machine "
+                f"the loop of rank {driver.rank} begins at a later step than that of rank 0. Probably only its machine "
                 "has the script's checkpoint. Send that file with --files, and load it from the job's folder"
             )
 
@@ -145,7 +145,7 @@ class FirstStep:
         return self._iterate(loader)
 
     def _skip_epoch(self, loader: Any) -> Iterator[Any]:
-        """Yields the batches of an epoch to skip, and the loader's own if the first step is within that epoch."""
+        """Yields an epoch of batches to skip. If the first step is within that epoch, real batches follow."""
         clock, length, accelerate = self._clock, find_length(self._spare), AccelerateEpoch(loader)
         restore_generators = capture_generators()
         batches = iter(self._spare)

@@ -1,4 +1,4 @@
-"""Brings batches through Nexus that a script would take past it: from an iterator that is open, or from a cycle."""
+"""Redirects two sources of batches that would bypass Nexus: an open iterator, and ``itertools.cycle``."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _iterate(loader: Any, times: Any) -> Iterator[Any]:
 
 
 def replace_cycle(loader: Any) -> None:
-    """Lets ``itertools.cycle`` iterate over the loader again. It would keep the batches that this rank has repeated."""
+    """Lets ``itertools.cycle`` read the loader in each epoch. Its cache would hold the batches of skipped steps."""
     former, given = itertools.cycle, weakref.ref(loader)
 
     def make(_: type, iterable: Any, /) -> Any:

@@ -1,4 +1,4 @@
-"""Gives a script the common model at the end of a loop that Nexus does not feed.
+"""Merges the models at the end of a loop that has no epochs.
 
 That is a loop without a loader, or one that keeps its iterator. Its end shows in one of two ways:
 
@@ -18,7 +18,7 @@ from nexus.torch.core.rank import replica
 
 
 class LoopEnd:
-    """Does nothing until ``watch`` is called."""
+    """Detects the end of the loop. It does nothing until ``watch`` is called."""
 
     def __init__(self) -> None:
         self._merge: Callable[[], None] | None = None
@@ -35,12 +35,12 @@ class LoopEnd:
 
     @property
     def may_step(self) -> bool:
-        """Whether the script is still in the loop of its last step, and that may make another one."""
+        """Whether the loop of the last step still runs, and may make another step."""
         return bool(self._place) and not self._is_over and find_outermost_loop() is self._place[0][0]
 
     @property
     def _has_one_step_each(self) -> bool:
-        """Otherwise the innermost loop belongs to a library, and makes more steps in the script's last iteration."""
+        """Whether each iteration has made one step. If not, a library runs the innermost loop."""
         return self._moves > 1
 
     def _end(self) -> None:
@@ -66,7 +66,7 @@ class LoopEnd:
         self._is_due = False
 
     def _is_in_last_iteration(self) -> bool:
-        """Returns whether each loop of the last step is in its last iteration, or has ended in that of an outer one."""
+        """Returns whether each loop around the last step has ended, or is in its last iteration."""
         running = read_loops()
         for statement, _ in self._place:
             loop = next(running, None)
@@ -77,9 +77,9 @@ class LoopEnd:
         return self._has_one_step_each
 
     def before_look(self) -> None:
-        """One of several processes may look alone, and then cannot merge."""
+        """Merges before a test, save or load at the end. With several processes, one may be alone there."""
         if not self._is_due or replica.size > 1 or sys.exc_info()[0] or replica.has_to_stop():
             return
-        # A step may still follow in the last iteration. So in a fixed job, no rank may be the only one that looks.
+        # A step may still follow in the last iteration. So in a fixed job, all ranks must reach this call.
         if not self.may_step or (self._is_in_last_iteration() and (self._is_elastic or not frames.reads_rank())):
             self._end()

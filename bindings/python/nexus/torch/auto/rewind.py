@@ -149,7 +149,7 @@ class VoidTests:
         self._counters: set[str] = set()
 
     def begin(self, is_at_start: bool = False) -> None:
-        """At its start a script has no best loss. So what its first test raises counts tests or epochs, and stays."""
+        """With ``is_at_start``, the first test always improves. So an integer that it raises is no patience."""
         self._awaits_first_test |= is_at_start
         self._skipper.is_catching_up = True
         self._skipper.on_look = self._remember

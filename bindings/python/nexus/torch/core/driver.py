@@ -314,7 +314,7 @@ class JobDriver(Driver):
         raise NotImplementedError
 
     def agree(self, name: str, offer: torch.Tensor) -> None:
-        """Replaces some float32 by those of the rank that gives the first model. Each leader calls it once."""
+        """Replaces ``offer`` by that of the rank with the first model. The leader of each rank calls it once."""
         raise NotImplementedError
 
     def _follow_loop(self, progress: int) -> float:

@@ -158,7 +158,7 @@ class CheckpointWriter:
         return is_writer and _choose_file_progress(status, is_last) > self.saved_progress
 
     def _stands_in(self, status: Status) -> bool:
-        """Returns whether the job ends so soon after this rank has led that the new leader may know no position."""
+        """Returns whether this former leader must save at the end. A new leader may know no position yet."""
         if status.is_leader or self._is_passed_over or self._last_led_cycle is None:
             return False
         return is_job_ending() and status.cycle <= self._last_led_cycle + _POSITION_CYCLES

@@ -64,7 +64,7 @@ class ConsistencyChecks:
         finished_ranks = [other for other, digest in digests.items() if digest.finished]
         if finished_ranks:
             if rank not in finished_ranks:
-                log.info("the script of rank %d has ended: this rank waits for its end or restart", finished_ranks[0])
+                log.info("the script of rank %d has ended: this rank waits for its exit or restart", finished_ranks[0])
             return
         if len({digest.weights for digest in digests.values()}) > 1:
             raise ending.DifferentWeights(

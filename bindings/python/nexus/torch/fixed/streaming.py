@@ -261,7 +261,7 @@ class StreamingExchange(Exchange):
             # A rank that restarts reads the first model from the aggregators, so a deferred upload must happen.
             self._base.start_upload()
             self._base.wait_for_upload()
-            if headers.training:  # These ranks end when they miss this process.
+            if headers.training:  # These ranks end after this process has exited.
                 return True
             if headers.is_end:
                 self._journal.write_mark("end", Mark(headers=headers))
