@@ -166,7 +166,8 @@ def test_a_stop_does_not_wait_for_a_slow_rank_that_has_led_or_leads_last(
     writer.checkpoint = rank.checkpoint
 
     def is_due(is_leader: bool, progress: int = 9) -> bool:
-        return writer.is_due(SimpleNamespace(is_leader=is_leader, progress=progress, timeline=1), is_last=True)
+        status = SimpleNamespace(is_leader=is_leader, progress=progress, timeline=1, cycle=progress)
+        return writer.is_due(status, is_last=True)
 
     assert is_due(is_leader=True)
     writer.checkpoint.write(4, {})
