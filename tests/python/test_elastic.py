@@ -28,7 +28,6 @@ from nexus.torch.core.rank.replica import replica
 from nexus.torch.elastic.batches import LeasedBatches, StreamBatches
 from nexus.torch.elastic.leases import LeaseQueue
 from nexus.torch.elastic.units import Grid
-from nexus.torch.trainers.common import find_next_step
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.rates import GroupLearningRates
@@ -120,12 +119,6 @@ def test_a_trainer_leases_whole_steps_of_a_loader_or_a_stream():
 
     assert load(LeasedBatches(DataLoader(range(8)), 2, size=3), 2, 0) == [[6, 7], [0, 1, 2]]
     assert load(StreamBatches(range(9), 2, 20), 1, 3, 0, 5) == [[2, 3], [6, 7], [0, 1], [1, 2]]
-    assert [find_next_step(old, reached, [10, 0, 25]) for old, reached in ((3, 7), (18, 28), (20, 28), (9, 8))] == [
-        7,
-        20,
-        25,
-        9,
-    ]
 
 
 def test_data_that_is_divided_by_rank_is_found():

@@ -3,6 +3,7 @@
 import itertools
 import operator
 import os
+import random
 import time
 from pathlib import Path
 
@@ -169,6 +170,37 @@ def read_shards(folder):
 @pytest.mark.nightly
 def test_an_elastic_stream_in_another_order_is_refused(cluster, tmp_path):
     assert "would repeat some samples" in reason(cluster, read_shards, str(tmp_path), gang=ELASTIC)
+
+
+class Shuffler:
+    """It keeps what it has shuffled. With ``is_wild``, Nexus cannot seed it."""
+
+    def __init__(self, is_wild):
+        self.indices, self.generator = list(range(256)), random.SystemRandom() if is_wild else random
+
+    def __len__(self):
+        return len(self.indices)
+
+    def __iter__(self):
+        self.generator.shuffle(self.indices)
+        return iter(self.indices)
+
+
+def shuffle_by_hand(folder, is_wild):
+    model, optimizer, loader = make(sampler=Shuffler(is_wild))
+    meet(folder)
+    run = nexus.torch.diloco(model, optimizer, loader)
+    for _ in range(3):
+        for batch in loader:
+            time.sleep(0.05 * (not run.is_void))
+            step(model, optimizer, batch)
+
+
+@pytest.mark.nightly
+def test_only_a_sampler_in_another_order_is_refused(cluster, tmp_path_factory):
+    tame, wild = (str(tmp_path_factory.mktemp("meeting")) for _ in range(2))
+    assert "another order" not in "".join(cluster.run(shuffle_by_hand, tame, False, gang=ELASTIC))
+    assert "would repeat some samples" in reason(cluster, shuffle_by_hand, wild, True, gang=ELASTIC)
 
 
 def save_after_the_loop(folder, form):

@@ -108,7 +108,8 @@ class DiLoCo(Run):
     The constructor waits for the other ranks of a fixed job, gives the model the weights of rank 0, and gives the
     random generators of the ranks different seeds. It raises :class:`nexus.Invalid` if the models of the ranks differ.
 
-    ``attach``, ``divide``, ``deal``, ``lease`` and ``begin_step`` are only for a framework that runs the loop itself.
+    ``attach``, ``agree``, ``begin_at``, ``divide``, ``deal``, ``lease`` and ``begin_step`` are only for a framework
+    that runs the loop itself.
 
     Args:
         model: A model, or a list of models that train together, as in a GAN. A framework that runs the loop itself
@@ -462,6 +463,24 @@ class DiLoCo(Run):
             self._driver.set_expected_batches(own_total)
         self._driver.attach(models, optimizers, total)
         return self._driver.loop.connect_position(read_loop)
+
+    def agree(self, own: dict[str, Any]) -> dict[str, Any]:
+        """Returns the dict that rank 0 of a fixed job gives, such as the position in a checkpoint that only it has.
+
+        Each rank calls it once, unless ``attach`` has returned a position. The dict has small plain values and tensors.
+        """
+        self._require_framework("agree")
+        return self._driver.agree_on_state(own) if isinstance(self._driver, fixed_driver.FixedDriver) else own
+
+    def begin_at(self, step: int, loader: Any, *, per_step: int = 1, limit: int | None = None) -> None:
+        """Lets an elastic job begin after ``step`` steps, if its first model comes from this rank.
+
+        Call it before ``start``, when the framework has loaded the model, the optimizer and the schedulers from a
+        checkpoint of its own. The other arguments are as for ``lease``.
+        """
+        self._require_framework("begin_at")
+        if step and isinstance(self._driver, elastic_driver.ElasticDriver):
+            self._driver.begin_at(step, loader, per_step, limit)
 
     @refusing()
     def divide(self, loader: Any, *, may_change: bool = False, together: int = 1) -> Share | None:

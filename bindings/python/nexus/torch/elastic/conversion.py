@@ -33,11 +33,11 @@ class _SavedTrainerPosition(Record):
 
 
 class Conversion(NamedTuple):
-    """The point at which an elastic job continues a fixed job."""
+    """The point at which an elastic job continues a fixed job, or a trainer's checkpoint."""
 
     record: EpochRecord  # of the open epoch
     units: int  # of that epoch, or 0 if the loop has no leases
-    done_units: int  # that the fixed job has trained
+    done_units: int  # that are trained
 
 
 def _find_position(saved: Snapshot) -> Position:

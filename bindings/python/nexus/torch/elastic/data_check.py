@@ -91,14 +91,15 @@ class DataCheck:
         if record.order_checksum not in (UNKNOWN_ORDER, proposed.order_checksum):
             if self._has_other_step:
                 self._refuse_order()
-            if record.number < _WARNING_EPOCHS:
-                log.warning(
-                    "the %s gives rank %d another order than other ranks, so an epoch repeats some samples and "
-                    "misses others: let it draw from the generators of torch, numpy or random, and not keep what it "
-                    "has shuffled",
-                    "sampler" if isinstance(self._batches, LeasedBatches) else "stream",
-                    rank,
-                )
+            source = "sampler" if isinstance(self._batches, LeasedBatches) else "stream"
+            text = (
+                f"the {source} gives rank {rank} another order than other ranks, so an epoch would repeat some samples "
+                "and miss others: sort lists of files, give your own generators a seed, and do not keep what was shuffled"
+            )
+            if record.number == 0:
+                self._fail(text)
+            elif record.number < _WARNING_EPOCHS:  # The data is the same, but a late rank has shuffled it less often.
+                log.warning("%s", text)
         if self.step_ratio == 1 or self._member.is_of_former_job(record):
             return
         assert proposed.batching

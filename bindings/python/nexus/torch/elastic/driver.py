@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Generator
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from itertools import repeat
 from typing import Any, NamedTuple, NoReturn
 
@@ -22,7 +23,7 @@ from nexus.torch.core.rank.stop_signal import StopSignal, exit_by_stop_signal
 from nexus.torch.core.state import SavedClock, SavedVariables, Snapshot, TrainState
 from nexus.torch.core.state.revision import warn_of_early_end
 from nexus.torch.elastic import conversion
-from nexus.torch.elastic.batches import LeasedBatches, StreamBatches, describe_stream, divide_steps
+from nexus.torch.elastic.batches import UNKNOWN_ORDER, LeasedBatches, StreamBatches, describe_stream, divide_steps
 from nexus.torch.elastic.clocked import ClockedEpoch, ScriptClock
 from nexus.torch.elastic.epoch_record import NO_RANK, EpochRecord
 from nexus.torch.elastic.epochs import Epoch, GroupEpoch
@@ -121,6 +122,7 @@ class ElasticDriver(driver.JobDriver):
         self.seed = replica.lead("the seed", start.propose_order_seed)
         self.counter = StepCounter()
         self._prepared_loader: _PreparedLoader | None = None  # of the last call of ``lease``
+        self._first_step = 0  # of the trainer's checkpoint that this rank has loaded
         self._leased_epoch: Epoch | None = None  # the last result of ``lease``
         self._epoch_batches: LeasedBatches | StreamBatches | None = None  # the last result of ``prepare_batches``
         self._step_context = ExitStack()  # closing it ends the current step of a framework
@@ -212,7 +214,13 @@ class ElasticDriver(driver.JobDriver):
         if torch.initial_seed() == self._script_seed:  # the script has seeded the generators again
             self.seed_attempt()
         progress = self._participant.status.progress
-        if not progress:
+        first_step, self._first_step = self._first_step, 0
+        if progress < first_step and self.rank == 0:
+            self._participant.fail_all_ranks(
+                f"the trainer of rank 0 resumes at step {first_step}, but another rank has begun earlier, and without "
+                "that checkpoint. Send the checkpoint to all ranks with --files"
+            )
+        if progress in (0, first_step):
             return
         self.rates.warm_up(int(self._total_steps))
         has_new_optimizer = not RESUMED or self.group.attempt > 0
@@ -337,13 +345,8 @@ class ElasticDriver(driver.JobDriver):
     def convert_snapshot(self, saved: Snapshot) -> conversion.Conversion:
         return conversion.convert(saved, self.train_state, self._epoch_batches, self._total_steps, self.revision)
 
-    @activity.exchanging
-    def lease(self, loader: Any, epoch: int, size: int, limit: int | None) -> Epoch:
-        """Closes a trainer's former epoch, and opens an epoch whose batches the coordinator leases to the ranks.
-
-        ``size`` and ``limit`` are as for :meth:`prepare_batches`, which runs again only if they, the loader or its
-        length have changed.
-        """
+    def _prepare_to_lease(self, loader: Any, size: int, limit: int | None) -> LeasedBatches | StreamBatches:
+        """Calls :meth:`prepare_batches`, but again only if its arguments or the loader's length have changed."""
 
         def describe_arguments() -> tuple[Any, ...]:
             return loader, size, limit, loaders.find_length(loader)
@@ -356,12 +359,33 @@ class ElasticDriver(driver.JobDriver):
                     "or set a limit"
                 )
             self._prepared_loader = _PreparedLoader(describe_arguments(), batches)
+        return self._prepared_loader.batches
+
+    def begin_at(self, step: int, loader: Any, size: int, limit: int | None) -> None:
+        """Lets the group begin after a step of the trainer, if this rank becomes its founder."""
+        batches = self._prepare_to_lease(loader, size, limit)
+        epoch, done = divmod(step, len(batches))
+        self.rates.find_schedulers()
+        record = self._member.make_record(
+            epoch,
+            step - done,
+            data_checksum=batches.identity,
+            fingerprint=batches.fingerprint,
+            order_checksum=UNKNOWN_ORDER,
+            batching=replace(batches.batching, epochs=self._total_steps / len(batches)),
+            rates_ahead=done,
+        )
+        self._learner.connection.timeline.set_first_position(conversion.Conversion(record, len(batches), done), self.seed)
+        self._first_step = step
+
+    @activity.exchanging
+    def lease(self, loader: Any, epoch: int, size: int, limit: int | None) -> Epoch:
+        """Closes a trainer's former epoch, and opens an epoch whose batches the coordinator leases to the ranks."""
+        batches = self._prepare_to_lease(loader, size, limit)
         if self._leased_epoch is not None:
             self._leased_epoch.close()
         self.rates.find_schedulers()
-        self._leased_epoch = Epoch(
-            self._member, self._prepared_loader.batches, epoch, size, self._total_steps, self._step_context
-        )
+        self._leased_epoch = Epoch(self._member, batches, epoch, size, self._total_steps, self._step_context)
         self.epoch = epoch
         return self._leased_epoch
 

@@ -55,6 +55,7 @@ class EpochRecord(Record):
         settings: The settings with which the script that has made ``rates`` has begun.
         batching: The size of the writer's steps, and the unit in which ``progress`` counts.
         clock: Where the script had ``rates`` and ``variables``, if it makes the steps of all ranks.
+        rates_ahead: The units of this epoch that ``rates`` have passed, if a trainer's checkpoint is from within it.
     """
 
     KEYS = {
@@ -87,6 +88,7 @@ class EpochRecord(Record):
     settings: Settings | None = None
     batching: Batching | None = None
     clock: SavedClock | None = None
+    rates_ahead: int = 0
 
     def is_past(self, epoch: int) -> bool:
         """Returns whether the writer of this record has finished the given epoch."""

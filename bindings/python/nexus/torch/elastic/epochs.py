@@ -186,7 +186,8 @@ class GroupEpoch:
     def _take_state(self, record: EpochRecord, step_ratio: float) -> None:
         self._member.finish_catching_up(record if self._member.is_catching_up else None)
         self._member.recorded_rates.load(record, step_ratio)
-        self._rates.begin_epoch(self.origin, len(self._batches))
+        ahead = self._counter.scale.to_own(record.rates_ahead)
+        self._rates.begin_epoch(self.origin + ahead, len(self._batches) - ahead)
 
     def count_unleased_step(self, batches_given: int, is_unchanged: bool) -> None:
         """Accounts for a step that the loop makes with the epoch's first batches, before any were leased to it.

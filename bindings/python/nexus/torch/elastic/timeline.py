@@ -98,6 +98,11 @@ class Timeline:
         self._writer = writer
         self._checkpoint = self._writer.checkpoint
         self._resumed_base: torch.Tensor | None = None  # of the checkpoint that the model has got, until it has a base
+        self._first_position: tuple[Conversion, int] | None = None
+
+    def set_first_position(self, position: Conversion, seed: int) -> None:
+        """Says how far the script's model is trained, and the seed of the order of the data."""
+        self._first_position = position, seed
 
     def peek_fixed_position(self) -> Snapshot | None:
         """Returns the position in a fixed job's checkpoint, if this rank will start the group from that checkpoint.
@@ -306,12 +311,23 @@ class Timeline:
         first_cycle = torch.tensor([cycle % _CYCLE_MODULUS], dtype=torch.float32, device="cpu")
         self._group.base(first_cycle, name=_FIRST_CYCLE_NAME, timeline=timeline, create=True)
 
+    def _begin_at(self, position: Conversion, seed: int) -> int:
+        """Begins the timeline of a training that has had no coordinator so far. Returns its number."""
+        record, units, done_units = position
+        self._writer.saved_progress = record.progress + done_units
+        return self._coordinator.begin_timeline_at(
+            seed, record.number if units else 0, units, done_units, before=record.progress, note=record.encode()
+        )
+
     def _create_from_script_model(self) -> int:
         """Starts the group's training from scratch, with this rank's weights. Returns the new timeline's number."""
         self._copy_model_to_base()
         if self._group.attempt:
             log.warning("there is no checkpoint yet, so the training begins anew")
-        timeline = self._coordinator.begin_timeline(saved=None)
+        if self._first_position:
+            timeline = self._begin_at(*self._first_position)
+        else:
+            timeline = self._coordinator.begin_timeline(saved=None)
         # The timeline is published early, because other ranks may have the same model, and upload their parts.
         self._upload_base(timeline, outer_momentum=None, publish=lambda: self._publish(timeline, SavedLots()))
         return timeline
@@ -349,16 +365,9 @@ class Timeline:
                 "the checkpoint is of a fixed job of release 0.3.0 or an earlier one: continue it with the ranks that "
                 "it had"
             )
-        record, units, done_units = self._convert_snapshot(saved)
+        position = self._convert_snapshot(saved)
         self._fragments.fill_base(weights)
-        timeline = self._coordinator.begin_timeline_at(
-            seed=saved.division[0] if saved.division else 0,
-            number=record.number if units else 0,
-            batches=units,
-            done=done_units,
-            before=record.progress,
-            note=record.encode(),
-        )
+        timeline = self._begin_at(position, saved.division[0] if saved.division else 0)
         self._upload_base(timeline, checkpoint.momentum)
         self._late.enter_timeline(timeline, SavedLots())
         # A parameter that is frozen here, but has saved weights, was changed by the fixed job.
@@ -369,7 +378,6 @@ class Timeline:
             lot.write_model()
             self._late.unfreeze(unfrozen)
         self._coordinator.publish_timeline()
-        self._writer.saved_progress = record.progress + done_units
         log.info(
             "the fixed training continues as an elastic one: its step %d counts as the progress %d",
             saved.steps,

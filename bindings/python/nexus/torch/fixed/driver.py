@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import zlib
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -24,7 +25,9 @@ from nexus.torch.core.state import (
     TrainState,
     generators,
     log_restored,
+    pack,
     schedules,
+    unpack,
     write_gradients,
 )
 from nexus.torch.core.state.revision import warn_of_early_end
@@ -55,6 +58,11 @@ class FixedLoop(driver.Loop):
     def until_epoch_end(self) -> int:
         """The batches until the next end of an epoch, or 0 if unknown."""
         return 0
+
+    @property
+    def decides_end(self) -> bool:
+        """Whether the other ranks must end too, if the script of rank 0 ends now."""
+        return self.has_one_clock
 
     @property
     def can_rewind(self) -> bool:
@@ -224,6 +232,24 @@ class FixedDriver(driver.JobDriver):
         with suppress(TimeoutError):
             self.group.parameters(values, name=name, async_op=True).wait(_AGREEMENT_S if self.group.attempt else None)
             offer.copy_(values)
+
+    def agree_on_state(self, own: State) -> State:
+        """Returns the ``own`` of rank 0."""
+
+        def agree_on_bytes(name: str, offer: bytes) -> bytes:
+            values = torch.tensor(list(offer), dtype=torch.float32, device="cpu")
+            self.agree(name, values)
+            return bytes(values.int().tolist())
+
+        def ask() -> bytes:
+            offer = zlib.compress(pack(own)) if own else b""
+            size = int.from_bytes(agree_on_bytes("first state size", len(offer).to_bytes(4, "little")), "little")
+            return agree_on_bytes("first state", offer[:size].ljust(size, b"\0")) if size else b""
+
+        if self.world == 1:
+            return own
+        data = replica.lead("the first state", ask)
+        return dict(unpack(zlib.decompress(data))) if data else {}
 
     def resize_script(self, ratio: float, saved: Snapshot) -> None:
         """Converts the position of a job of another size, whose script has got ``1 / ratio`` times the batches."""
@@ -620,7 +646,7 @@ class FixedDriver(driver.JobDriver):
         learner.wait_for_other_ranks(
             is_in_batch=self._has_stepped,
             may_differ=self.loop.is_framework and self.loop.has_epochs,
-            ends_all=self.rank == 0 and self.loop.has_one_clock,
+            ends_all=self.rank == 0 and self.loop.decides_end,
         )
         self._schedule_watch.end()
         if has_unmerged and exchanges == 0:

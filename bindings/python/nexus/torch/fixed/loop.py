@@ -38,6 +38,10 @@ class FrameworkLoop(FixedLoop):
     _has_ended = False
     _former_job_had_ended: bool | None = None
 
+    @property
+    def decides_end(self) -> bool:
+        return self._has_ended
+
     def join(self) -> None:
         """Gives the model its saved weights, if there are any, as soon as the driver has joined the other ranks."""
         self._driver.load_model()

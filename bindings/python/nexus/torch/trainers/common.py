@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import functools
 import math
+import os
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 import torch
@@ -79,33 +81,20 @@ def count_shared_batches(undivided: int, own: int, turns: int, together: int = 1
     return undivided if divide_rounding_up(undivided, turns * together) * together == own else own * turns
 
 
-def find_next_step(current: int, reached: int, intervals: Iterable[float]) -> int:
-    """Returns the next global step of a trainer in an elastic job, where the group may advance by many steps at once.
-
-    Trainers log, evaluate and save only at multiples of their intervals. So the step stops early at a multiple that it
-    would otherwise jump over. It never goes back.
-
-    Args:
-        intervals: The trainer's intervals, in steps. Values below 1 are ignored.
-    """
-    last_multiples = [reached - reached % int(interval) for interval in intervals if interval and interval >= 1]
-    jumped_over = [multiple for multiple in last_multiples if multiple > current]
-    if jumped_over:
-        return min(jumped_over)
-    return max(reached, current)
+def is_first_start(run: DiLoCo) -> bool:
+    """Returns whether Nexus has no state of this rank, so that a trainer's own checkpoint tells where it begins."""
+    return run.attempt == 0 and not os.environ.get("NEXUS_RESUMED")
 
 
-def refuse_resuming(run: DiLoCo, argument: str) -> None:
-    """Refuses the trainer's ``argument`` for resuming from a checkpoint, which an elastic job does not support.
-
-    Only the first attempt of rank 0 raises the error. A rank that starts later ignores the argument, because scripts
-    pass it whenever an earlier attempt has left a checkpoint.
-    """
-    if run.rank == 0 and run.attempt == 0:
-        raise Refusal(
-            f"with gang.elastic the group knows the position of the training, so {argument} cannot set it: load "
-            "the weights into the model and remove the argument; or remove gang.elastic"
-        )
+@contextmanager
+def requiring_checkpoint(is_loading: Callable[[], bool]) -> Iterator[None]:
+    """Fails the job at an error while ``is_loading``: a restarted elastic rank would train without its checkpoint."""
+    try:
+        yield
+    except Exception as error:
+        if isinstance(error, Refusal) or not is_loading():
+            raise
+        raise Refusal(f"the trainer of rank 0 cannot resume from its checkpoint: {error}") from error
 
 
 def _is_finite_number(value: Any) -> bool:

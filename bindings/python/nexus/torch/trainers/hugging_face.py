@@ -33,8 +33,9 @@ from nexus.torch.trainers.common import (
     Rounds,
     count_shared_batches,
     divide_rounding_up,
+    is_first_start,
     is_shared,
-    refuse_resuming,
+    requiring_checkpoint,
     wrap_method,
 )
 
@@ -46,7 +47,24 @@ _TRAINING_LENGTH_METHOD = "set_initial_training_values"
 _COUNT_TOKENS_METHOD = "_track_num_input_tokens"
 #: A rank that joins an elastic training gets so many of the last entries of ``log_history``.
 _SHARED_LOGS = 40
+#: The files of a checkpoint that say how far the training is. The trainer writes the first one last.
+_STATE_FILE, _SCHEDULER_FILE = "trainer_state.json", "scheduler.pt"
 log = logging.getLogger("nexus")
+
+
+def _find_checkpoint(trainer: Any, argument: Any) -> str | None:
+    """Returns the folder that ``resume_from_checkpoint`` means, or None unless this machine has all of it."""
+    with suppress(OSError, TypeError):
+        if argument is True:
+            argument = sys.modules["transformers.trainer_utils"].get_last_checkpoint(trainer.args.output_dir)
+        if Path(argument, _STATE_FILE).is_file():
+            return str(argument)
+    return None
+
+
+def _read_position_files(folder: str | None) -> dict[str, bytes]:
+    paths = [Path(folder, name) for name in (_STATE_FILE, _SCHEDULER_FILE)] if folder else []
+    return {path.name: path.read_bytes() for path in paths if path.is_file()}
 
 
 @dataclasses.dataclass
@@ -91,6 +109,7 @@ class _HuggingFaceCallback:
         self._meter = MetricReporter(run)
         self._train_was_called = False
         self._is_step_counted = False  # The run has been told of the current step.
+        self._first_step = 0  # The ``global_step`` of the checkpoint from which the trainer resumes.
         self._next_epoch = 0
         self._tokens = _TokenEstimate()
         self._step_loss: Any = 0.0  # Of the last computed step.
@@ -210,8 +229,8 @@ class _HuggingFaceCallback:
             if isinstance(value, torch.nn.Module) and name not in ("model", "model_wrapped")
         }
 
-    def _start_run(self, state: Any, trainer_objects: dict[str, Any], own_total: int = 0) -> None:
-        """Starts the run with the model, optimizer and scheduler that ``on_train_begin`` has got, and the scaler."""
+    def _attach(self, state: Any, trainer_objects: dict[str, Any], own_total: int = 0) -> None:
+        """Gives the run the model, optimizer and scheduler that ``on_train_begin`` has got, and the scaler."""
         scheduler = trainer_objects["lr_scheduler"]
         self._run.attach(
             self._trainer.model,
@@ -225,7 +244,6 @@ class _HuggingFaceCallback:
         self._tokens = _TokenEstimate(state.global_step, tokens, total=tokens)
         schedulers = [scheduler] if scheduler else []
         self._run.state.update({SCHEDULERS_KEY: schedulers, SCALER_KEY: self._trainer.accelerator.scaler})
-        self._run.start()
 
     def _count_step(self) -> None:
         """Tells the run that the optimizer has stepped, and reports the loss. A second call in a step does nothing."""
@@ -296,7 +314,7 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
     """The callback for a fixed job, in which each rank trains on its share of the data.
 
     A restarted rank lets the trainer resume in its usual way, from a temporary checkpoint folder that only says at
-    which step the rank was.
+    which step the rank was. So does a rank that lacks the checkpoint from which rank 0 resumes.
     """
 
     def __init__(self, run: DiLoCo, trainer: Any):
@@ -313,7 +331,6 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
         self._rounds = Rounds()
         self._epoch_batches = 0  # On one machine, or 0 if the data has no length.
         self._round = 0  # The rounds that have begun in this epoch.
-        self._first_step = 0  # The ``global_step`` of the checkpoint from which the trainer resumes.
         self._has_checkpoint = False
         # If the trainer counts tokens, each rank loads all batches, so that all stop at the same count.
         self._loads_all_batches = False
@@ -324,8 +341,12 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
         return {**super()._list_event_hooks(), "on_train_begin": self._announce_train_begin}
 
     def _train(self, train_from: Any, checkpoint: Any) -> Any:
-        """Joins the other ranks and trains: from the script's checkpoint, or after a restart from the saved step."""
+        """Joins the other ranks and trains: from rank 0's checkpoint, or after a restart from the saved step."""
         trainer = self._trainer
+        folder = _find_checkpoint(trainer, checkpoint)
+        has_weights = folder and is_first_start(self._run) and not trainer.is_fsdp_enabled
+        if has_weights:  # All ranks get the weights that rank 0 has when it joins them.
+            trainer._load_from_checkpoint(folder)
         if trainer.optimizer is None and not trainer.is_fsdp_enabled:
             # The optimizer may train more than the model, such as the weights of a loss.
             trainer.create_optimizer()
@@ -335,22 +356,48 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
         if self._counts_all_ranks:
             wrap_method(trainer, _TRAINING_LENGTH_METHOD, self._plan_training)
         wrap_method(trainer, "_load_callback_state", self._locate_checkpoint)
-        if not self._saved_position:
-            return train_from(checkpoint)
-
-        trainer_state = self._make_trainer_state_for_restart()
-        with tempfile.TemporaryDirectory(dir=Path(os.environ["NEXUS_TASK_FILE"]).parent) as folder:
-            Path(folder, "trainer_state.json").write_text(json.dumps(trainer_state))
-
-            def load_weights(original: Any, path: Any, *others: Any, **options: Any) -> Any:
-                """Loads a checkpoint, except the temporary folder: the run has already restored the weights."""
-                return None if path == folder else original(path, *others, **options)
-
-            wrap_method(trainer, "_load_from_checkpoint", load_weights)
+        if self._saved_position:
             trainer.args.ignore_data_skip = False
+            return self._train_from_files(train_from, {_STATE_FILE: json.dumps(self._make_restart_state()).encode()})
+        if checkpoint and not folder and self._run.rank == 0:
+            return train_from(checkpoint)  # The trainer says what is missing.
+        own_files = _read_position_files(folder)
+        files = self._run.agree(own_files)
+        if files and files != own_files:
+            log.info("rank 0 resumes from a checkpoint, so rank %d begins at its step", self._run.rank)
+            return self._train_from_files(train_from, files)
+        if has_weights:
+            self._keep_weights(folder)
+        return train_from(folder if files else None)
+
+    def _keep_weights(self, folder: str | None) -> None:
+        """Keeps the trainer from loading weights from this folder, once. The model has them already."""
+        folders = [folder]
+
+        def load_weights(original: Any, path: Any, *others: Any, **options: Any) -> Any:
+            return folders.clear() if path in folders else original(path, *others, **options)
+
+        wrap_method(self._trainer, "_load_from_checkpoint", load_weights)
+
+    def _train_from_files(self, train_from: Any, files: dict[str, bytes]) -> Any:
+        """Trains from a checkpoint that has only these files, and neither weights nor an optimizer."""
+        trainer = self._trainer
+
+        def load_scheduler(_original: Any, folder: str) -> None:
+            state = torch.load(Path(folder, _SCHEDULER_FILE), weights_only=True)
+            trainer.lr_scheduler.load_state_dict(state)
+            for group, rate in zip(trainer.optimizer.param_groups, state.get("_last_lr", ()), strict=False):
+                group["lr"] = rate
+
+        with tempfile.TemporaryDirectory(dir=Path(os.environ["NEXUS_TASK_FILE"]).parent) as folder:
+            for name in files.keys() & {_STATE_FILE, _SCHEDULER_FILE}:
+                Path(folder, name).write_bytes(files[name])
+            self._keep_weights(folder)
+            if _SCHEDULER_FILE in files:
+                wrap_method(trainer, "_load_optimizer_and_scheduler", load_scheduler)
             return train_from(folder)
 
-    def _make_trainer_state_for_restart(self) -> dict[str, Any]:
+    def _make_restart_state(self) -> dict[str, Any]:
         """Returns the content of a ``trainer_state.json`` that makes the trainer continue at the saved position."""
         saved = self._saved_position
         trainer_state: dict[str, Any] = json.loads(saved["trainer"])
@@ -532,7 +579,8 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **trainer_objects: Any) -> None:
         """Starts the run. A restarted rank restores its callbacks."""
-        self._start_run(state, trainer_objects, self._rounds.count_all_rounds(state.max_steps))
+        self._attach(state, trainer_objects, self._rounds.count_all_rounds(state.max_steps))
+        self._run.start()
         if self._saved_position:
             self._restore_callbacks()
             if "resumed" in self._saved_position and hasattr(state, "compute_steps"):
@@ -584,19 +632,36 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
         self._joined_step = 0  # The steps up to here were made before this rank joined.
         self._step_increment = 0  # By how much the current step advances ``global_step``.
         self._has_trained = False  # This rank has made a step that was not void.
+        self._has_begun = False
         self._shared_logs: list[dict[str, Any]] = []
 
     def _list_event_hooks(self) -> dict[str, Callable[..., Any]]:
         return {**super()._list_event_hooks(), "on_epoch_end": self._announce_epoch_end}
 
     def _train(self, train_from: Any, checkpoint: Any) -> Any:
-        """Trains without a checkpoint of the trainer, because the group knows the position of the training."""
+        """Trains. A checkpoint of the trainer counts only at the first start; later the group knows the position."""
+        is_required = bool(checkpoint) and self._run.rank == 0 and is_first_start(self._run)
+        if not is_required:
+            checkpoint = _find_checkpoint(self._trainer, checkpoint) if is_first_start(self._run) else None
         if checkpoint:
-            refuse_resuming(self._run, "resume_from_checkpoint")
+            wrap_method(self._trainer, "_load_callback_state", self._take_first_step)
         resumes_former_job = bool(os.environ.get("NEXUS_RESUMED"))
         if resumes_former_job and not self._total_epochs and hasattr(self._trainer, _TRAINING_LENGTH_METHOD):
             wrap_method(self._trainer, _TRAINING_LENGTH_METHOD, self._remove_epoch_limit)
-        return train_from(checkpoint=None)
+        with requiring_checkpoint(lambda: is_required and not self._has_begun):
+            return train_from(checkpoint)
+
+    def _take_first_step(self, original: Any, /, *arguments: Any, **options: Any) -> None:
+        """Replaces the call after which a resuming trainer finds its place: it catches up instead, as a late rank."""
+        original(*arguments, **options)
+        state = self._trainer.state
+        self._first_step, state.global_step, state.num_input_tokens_seen = state.global_step, 0, 0
+
+    def _describe_steps(self, state: Any) -> dict[str, Any]:
+        """Returns the arguments that tell the run what the steps of an epoch consist of."""
+        loader = self._trainer.callback_handler.train_dataloader
+        per_step = self._trainer.args.gradient_accumulation_steps
+        return {"loader": loader, "per_step": per_step, "limit": find_length(loader) or state.max_steps * per_step}
 
     def _remove_epoch_limit(self, original: Any, *arguments: Any, **options: Any) -> Any:
         """Replaces ``Trainer.set_initial_training_values``: allows any number of epochs, so only ``max_steps`` counts.
@@ -673,7 +738,10 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
     def on_train_begin(self, args: Any, state: Any, control: Any, **trainer_objects: Any) -> None:
         """Starts the run. A restarted rank also looks for its best checkpoint, and warns if it finds none."""
         self._run.state["trainer.log_history"] = self._shared_logs
-        self._start_run(state, trainer_objects)
+        self._has_begun = True
+        self._attach(state, trainer_objects)
+        self._run.begin_at(self._first_step, **self._describe_steps(state))
+        self._run.start()
         if self._run.attempt > 0:
             self._restore_best_checkpoint_fields(args, state)
             if self._run.progress and not state.best_model_checkpoint:
@@ -694,11 +762,9 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
             if Path(best_folder).is_dir():
                 vars(state).update({name: saved_state[name] for name in _BEST_CHECKPOINT_FIELDS if name in saved_state})
 
-    def on_epoch_begin(self, args: Any, state: Any, control: Any, train_dataloader: Any, **_: Any) -> None:
+    def on_epoch_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         """Enters the next epoch of the group, in which the coordinator leases steps to this rank."""
-        batches_per_step = args.gradient_accumulation_steps
-        batch_limit = find_length(train_dataloader) or state.max_steps * batches_per_step
-        self._epoch = self._run.lease(train_dataloader, self._next_epoch, per_step=batches_per_step, limit=batch_limit)
+        self._epoch = self._run.lease(epoch=self._next_epoch, **self._describe_steps(state))
         if self._epoch.joined is not None:
             # A rank that has just joined does not log, evaluate or save for the earlier steps.
             self._joined_step = min(self._epoch.joined, state.max_steps)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import logging
 import math
+import operator
 import os
 import sys
 import warnings
@@ -25,14 +26,18 @@ from nexus.torch.trainers.common import (
     Rounds,
     count_shared_batches,
     divide_rounding_up,
-    find_next_step,
+    is_first_start,
     is_shared,
-    refuse_resuming,
+    requiring_checkpoint,
     wrap_method,
 )
 
 #: The place of ``ckpt_path`` among the positional arguments of ``Trainer.fit``.
 _CKPT_PATH_INDEX = 4
+#: The values of ``ckpt_path`` that are no paths.
+_CKPT_KEYWORDS = ("last", "best", "hpc")
+#: The parts of a checkpoint that say how far the training is.
+_POSITION_KEYS = ("epoch", "global_step", "loops", "lr_schedulers")
 #: By so many steps, rounding may shift the position in an epoch when a job continues with another number of ranks.
 _ROUNDING_STEPS_MAX = 2
 #: The module of the class ``Trainer`` is the name of its package, followed by this suffix.
@@ -57,6 +62,7 @@ class _LightningCallback:
         self._is_in_step = False  # A step has begun. With gradient accumulation, it lasts several batches.
         self._global_step_before = 0  # The trainer's ``global_step`` before the current step.
         self._initial_schedulers: list[Any] = []
+        wrap_method(trainer, "fit", self.fit)
         wrap_method(trainer.strategy, "process_dataloader", self.process_dataloader)
         wrap_method(trainer.strategy, "on_train_end", self.finish)
 
@@ -64,6 +70,23 @@ class _LightningCallback:
         """Gives a copied or pickled trainer a plain ``Callback``, which does nothing, in place of this callback."""
         _implementation, plain_callback_class = type(self).__bases__
         return plain_callback_class, ()
+
+    def fit(self, original: Any, /, *arguments: Any, **options: Any) -> Any:
+        """Replaces ``Trainer.fit``: only rank 0 needs the file of ``ckpt_path``."""
+        is_positional = len(arguments) > _CKPT_PATH_INDEX
+        path = arguments[_CKPT_PATH_INDEX] if is_positional else options.pop("ckpt_path", None)
+        if self._run.rank and path and not (path in _CKPT_KEYWORDS or "://" in str(path) or os.path.exists(path)):
+            path = None
+
+        def fit_from(path: Any) -> Any:
+            if is_positional:
+                return original(*arguments[:_CKPT_PATH_INDEX], path, *arguments[_CKPT_PATH_INDEX + 1 :], **options)
+            return original(*arguments, **options, **({"ckpt_path": path} if path else {}))
+
+        return self._fit(fit_from, path)
+
+    def _fit(self, fit_from: Any, path: Any) -> Any:
+        return fit_from(path)
 
     def process_dataloader(self, original: Any, /, *arguments: Any, **options: Any) -> Any:
         """Replaces ``Strategy.process_dataloader``: lets a training loader give only the batches of this rank."""
@@ -286,16 +309,20 @@ class _FixedLightningCallback(_LightningCallback):
         self._loaders_epoch = -1  # The epoch in which the trainer has loaded the current loaders.
         # What ``_read_position`` has returned before a restart. It is empty from the next batch on.
         self._saved_position: dict[str, Any] = {}
-        # False if the script divides its data or runs its optimizers itself, or if the training has begun with release
+        # False if the script divides its data or takes its batches itself, or if the training has begun with release
         # 0.6.0 or earlier. The trainer then makes only the steps of this rank.
         self._counts_all_ranks = True
         self._undivided_lengths: WeakKeyDictionary[Any, int | None] = WeakKeyDictionary()  # By loader.
         self._first_position = 0  # The batch of the epoch with which the next iteration begins. It begins a round.
         self._last_batch: Any = None  # Of the last computed step, on its device.
         self._last_outputs: Any = None
+        # With manual optimization: how often a batch steps the optimizers, and each scheduler.
+        self._manual_steps = 0
+        self._manual_scheduler_steps: list[int] = []
         loop = trainer.fit_loop.epoch_loop
         wrap_method(trainer.strategy, "batch_to_device", self.batch_to_device)
         wrap_method(loop.automatic_optimization, "run", self.optimize)
+        wrap_method(loop.manual_optimization, "run", self.optimize_manually)
         wrap_method(loop, "on_advance_end", self.end_batch)
         if not hasattr(trainer.strategy, "parallel_devices"):
             # Scripts divide their streams by these two values, as in a parallel training.
@@ -312,7 +339,7 @@ class _FixedLightningCallback(_LightningCallback):
         module = trainer.lightning_module
         is_former_rule = bool(self._saved_position) and "global_step" not in self._saved_position
         takes_batches_itself = "dataloader_iter" in inspect.signature(module.training_step).parameters
-        if is_former_rule or takes_batches_itself or not module.automatic_optimization:
+        if is_former_rule or takes_batches_itself:
             self._counts_all_ranks = False
 
     @property
@@ -323,7 +350,8 @@ class _FixedLightningCallback(_LightningCallback):
     @property
     def _is_skipping(self) -> bool:
         """Whether the present batch, or else the next one, belongs to a step of another rank."""
-        if self._turns == 1 or self._is_in_step or self._last_outputs is None:
+        accumulates = self._is_in_step and self._trainer.lightning_module.automatic_optimization
+        if self._turns == 1 or accumulates or self._last_outputs is None:
             return False
         position = self._trainer.fit_loop.epoch_loop.batch_progress.current.completed
         return bool(position % (self._turns * self._trainer.accumulate_grad_batches))
@@ -357,6 +385,40 @@ class _FixedLightningCallback(_LightningCallback):
             steps = loop.automatic_optimization.optim_progress.optimizer.step
             steps.increment_ready()
             steps.increment_completed()
+        return _copy_container(self._last_outputs)
+
+    def optimize_manually(self, original: Any, /, step_arguments: dict[str, Any]) -> Any:
+        """Replaces Lightning's call of a ``training_step`` that runs its optimizers and schedulers itself.
+
+        That method may accumulate by its ``batch_idx``, so it gets the number of the round. A skipped batch makes as
+        many steps as the computed one, except those that a scheduler makes at the end of an epoch.
+        """
+        if self._turns == 1:
+            return original(step_arguments)
+        trainer = self._trainer
+        loop = trainer.fit_loop.epoch_loop
+        schedulers = [one for one in self._run.state[SCHEDULERS_KEY] if not hasattr(one, "patience")]
+        if self._is_skipping:
+            for _ in range(self._manual_steps):
+                loop.manual_optimization.optim_step_progress.increment_ready()
+                loop.manual_optimization.optim_step_progress.increment_completed()
+            for scheduler, steps in zip(schedulers, self._manual_scheduler_steps, strict=False):
+                for _ in range(steps):
+                    scheduler.step()
+            return _copy_container(self._last_outputs)
+
+        if "batch_idx" in step_arguments:
+            step_arguments["batch_idx"] //= self._turns
+        was_last, step_before = loop.batch_progress.is_last_batch, trainer.global_step
+        counts_before = [getattr(scheduler, "last_epoch", 0) for scheduler in schedulers]
+        is_last_round = was_last or loop.batch_idx + self._turns >= trainer.num_training_batches
+        loop.batch_progress.is_last_batch = is_last_round
+        self._last_outputs = original(step_arguments)
+        loop.batch_progress.is_last_batch = was_last
+        self._manual_steps = trainer.global_step - step_before
+        if not is_last_round:
+            counts = (getattr(scheduler, "last_epoch", 0) for scheduler in schedulers)
+            self._manual_scheduler_steps = list(map(operator.sub, counts, counts_before))
         return _copy_container(self._last_outputs)
 
     def end_batch(self, original: Any, /, *arguments: Any, **options: Any) -> None:
@@ -497,6 +559,19 @@ class _FixedLightningCallback(_LightningCallback):
         """Joins the other ranks. A restarted rank restores the other callbacks, which expect that before this event."""
         self._join_ranks()
         self._restore_stateful_objects()
+        if not (self._saved_position or trainer.strategy.restore_checkpoint_after_setup):
+            self._take_position_of_rank_0(trainer._checkpoint_connector)
+
+    def _take_position_of_rank_0(self, connector: Any) -> None:
+        """Lets the trainer resume where that of rank 0 does. It has those weights, and is about to load the rest."""
+        checkpoint = connector._loaded_checkpoint
+        own = {key: checkpoint[key] for key in _POSITION_KEYS if key in checkpoint}
+        if "optimizer_states" in checkpoint:
+            own["optimizer_states"] = [{**state, "state": {}} for state in checkpoint["optimizer_states"]]
+        first = self._run.agree(own)
+        if first.get("global_step") != own.get("global_step"):
+            log.info("rank %d begins at step %d, as rank 0 does", self._run.rank, first.get("global_step", 0))
+            connector._loaded_checkpoint = first
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
         """Starts the run. A restarted rank moves the trainer to its saved batch, or stops it if it had finished."""
@@ -574,18 +649,26 @@ def _drop_void_gradients_after_scaler(run: DiLoCo, optimizer: Any) -> None:
     optimizer.register_step_pre_hook(lambda *_: _drop_gradients_if_void(run, optimizer))
 
 
+def _replace_batch_index(loop: Any, convert: Callable[[int], int]) -> None:
+    """Converts the ``batch_idx`` of a loop, which its hooks get. That is a property, so the loop gets a subclass."""
+    index = property(lambda self: convert(self.batch_progress.current.ready - 1))
+    loop.__class__ = type(type(loop).__name__, (type(loop),), {"batch_idx": index})
+
+
 class _ElasticLightningCallback(_LightningCallback):
     """The callback for an elastic job, in which the ranks come and go, and lease their steps from a coordinator.
 
     The *progress* of the group counts the leased steps of all ranks, and the trainer's ``global_step`` follows it.
+    After a computed step, the trainer *passes* the steps of other ranks: its hooks and loggers get the last batch again.
 
     Lightning ends an epoch, and validates, by the number of this rank's batches. So after each step the callback
     fetches the batches of the next step, and tells the trainer if there are none.
     """
 
     def __init__(self, run: DiLoCo, trainer: Any):
-        """Hooks into ``fit``, and into the trainer's decision when to validate."""
+        """Hooks into the trainer's loop, and into its decision when to validate."""
         super().__init__(run, trainer)
+        self._loader: Any = None
         self._epoch: Epoch | None = None
         self._pending_batches: deque[Any] = deque()  # The batches that the current step still needs.
         self._handled_progress = 0  # The progress of the group that the trainer's ``global_step`` stands for.
@@ -595,21 +678,33 @@ class _ElasticLightningCallback(_LightningCallback):
         self._optimizer_steps = 0
         self._is_validation_due = False
         self._has_trained = False  # This rank has made a step that was not void.
-        wrap_method(trainer, "fit", self.fit)
+        self._first_step = 0  # The progress of the checkpoint from which the trainer resumes.
+        self._last_step: tuple[Any, Any] | None = None  # Its outputs and its batch, until the trainer has passed on.
+        self._is_passing = False
+        self._has_begun = False
         wrap_method(trainer.fit_loop.epoch_loop, "_should_check_val_fx", self.should_validate)
+        wrap_method(trainer.fit_loop.epoch_loop, "on_advance_end", self.end_batch)
+        wrap_method(trainer._checkpoint_connector, "restore_loops", self.restore_loops)
+        _replace_batch_index(trainer.fit_loop.epoch_loop, self._find_batch_index)
 
-    def fit(self, original: Any, /, *arguments: Any, **options: Any) -> Any:
-        """Replaces ``Trainer.fit``: trains without ``ckpt_path``, because the group knows the training's position."""
+    def _fit(self, fit_from: Any, path: Any) -> Any:
+        """Trains. A checkpoint of the trainer counts only at the first start; later the group knows the position."""
         self._refuse_second_fit()
         self._refuses_fit = True
-        positional = list(arguments)
-        positional_ckpt_path = None
-        if len(positional) > _CKPT_PATH_INDEX:
-            positional_ckpt_path = positional[_CKPT_PATH_INDEX]
-            positional[_CKPT_PATH_INDEX] = None
-        if options.pop("ckpt_path", None) or positional_ckpt_path:
-            refuse_resuming(self._run, "ckpt_path")
-        return original(*positional, **options)
+        path = path if is_first_start(self._run) else None
+        with requiring_checkpoint(lambda: bool(path) and self._run.rank == 0 and not self._has_begun):
+            return fit_from(path)
+
+    def restore_loops(self, original: Any, /) -> None:
+        """Replaces Lightning's return to the place of a checkpoint: the trainer catches up instead, as a late rank."""
+        trainer = self._trainer
+        checkpoint = trainer._checkpoint_connector._loaded_checkpoint
+        if trainer.state.fn != "fit":
+            original()
+        elif trainer.lightning_module.automatic_optimization:
+            self._first_step = checkpoint.get("global_step", 0)
+        elif "loops" in checkpoint:
+            self._first_step = checkpoint["loops"]["fit_loop"]["epoch_loop.batch_progress"]["total"]["processed"]
 
     def should_validate(self, original: Any, /, *arguments: Any, **options: Any) -> bool:
         """Replaces Lightning's check whether to validate after a batch: it counts the batches of all ranks.
@@ -634,7 +729,14 @@ class _ElasticLightningCallback(_LightningCallback):
                 "with gang.elastic the ranks must know where a stream ends: give the trainer max_steps or an "
                 "integer in limit_train_batches, or give the dataset a length"
             )
+        self._loader = loader
         return _LoaderStandIn(loader, length, self._iterate_leased_batches)
+
+    def _describe_steps(self) -> dict[str, Any]:
+        """Returns the arguments that tell the run what the steps of an epoch consist of."""
+        trainer = self._trainer
+        limit = trainer.num_training_batches
+        return {"loader": self._loader, "per_step": trainer.accumulate_grad_batches, "limit": limit}
 
     def _iterate_leased_batches(self, loader: Any) -> Iterator[Any]:
         """Enters the trainer's current epoch, and yields the batches that the coordinator assigns to this rank."""
@@ -645,9 +747,7 @@ class _ElasticLightningCallback(_LightningCallback):
                 "their datasets, or remove gang.elastic"
             )
         self._register_schedulers()
-        epoch = self._run.lease(
-            loader, trainer.current_epoch, per_step=trainer.accumulate_grad_batches, limit=trainer.num_training_batches
-        )
+        epoch = self._run.lease(epoch=trainer.current_epoch, **self._describe_steps())
         self._epoch = epoch
         if epoch.joined is not None:
             # A rank that has just joined does not log or save for the earlier steps.
@@ -658,9 +758,19 @@ class _ElasticLightningCallback(_LightningCallback):
         while self._pending_batches:
             yield self._pending_batches.popleft()
 
+    def _find_batch_index(self, own_index: int) -> int:
+        """Returns the index of the last begun batch among those of all ranks. Lightning counts those of this rank."""
+        if self._epoch is None or not self._trainer.lightning_module.automatic_optimization:
+            return own_index  # A script that runs its optimizers itself may accumulate by this index.
+        per_step = self._trainer.accumulate_grad_batches
+        begun = max(self._handled_progress - self._epoch.origin, 0) * per_step + (own_index + 1) % per_step
+        return int(min(begun, self._trainer.num_training_batches)) - 1
+
     def on_train_start(self, trainer: Any, module: Any) -> None:
         """Starts the run, and moves the trainer to the epoch of the group. A rank that joins late skips the others."""
+        self._has_begun = True
         self._attach(trainer, module)
+        self._run.begin_at(self._first_step, **self._describe_steps())
         self._run.start()
         for callback in trainer.callbacks:
             if hasattr(callback, "finetune_function"):
@@ -682,11 +792,14 @@ class _ElasticLightningCallback(_LightningCallback):
         else:
             _drop_gradients_if_void(self._run, optimizer)
 
-    def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
-        """After the last batch of a step: ends the run's step, fetches the next step, and follows the group's progress.
+    def on_train_batch_start(self, trainer: Any, module: Any, batch: Any, index: int) -> None:
+        if not self._is_passing:
+            super().on_train_batch_start(trainer, module, batch, index)
 
-        It then reports the metrics if the trainer logs at the new ``global_step``, and merges if the trainer saves.
-        """
+    def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
+        """After the last batch of a step: ends the run's step, and fetches the next one."""
+        if self._is_passing:
+            return
         self._record_loss(trainer, outputs)
         epoch = self._epoch
         self._is_validation_due = False
@@ -701,17 +814,50 @@ class _ElasticLightningCallback(_LightningCallback):
         self._leased_steps += 1
         self._optimizer_steps += trainer.global_step - self._global_step_before
 
-        checkpoint_intervals = self._list_checkpoint_intervals()
-        previous_step = self._to_global_step(self._handled_progress)
         self._fetch_next_step(trainer, epoch, is_last_batch)
-        self._follow_group_progress(trainer, epoch, previous_step, checkpoint_intervals)
-        self._decide_on_validation(trainer, epoch)
+        self._last_step = outputs, batch
+        self._count_to(min(self._handled_progress + 1, self._find_reached_progress(epoch)))
 
-        if self._has_trained and trainer.log_every_n_steps and trainer.global_step % trainer.log_every_n_steps == 0:
-            self._report_metrics(trainer)
-        has_advanced = trainer.global_step > previous_step
-        if has_advanced and any(trainer.global_step % interval == 0 for interval in checkpoint_intervals):
-            self._run.merge(may_lag=True)
+    def end_batch(self, original: Any, /, *arguments: Any, **options: Any) -> None:
+        """Replaces Lightning's last call for a batch, in which it validates: first passes the steps of other ranks."""
+        last_step, self._last_step = self._last_step, None
+        if last_step and self._epoch is not None:
+            self._pass_steps(self._epoch, *last_step)
+            self._decide_on_validation(self._trainer, self._epoch)
+        original(*arguments, **options)
+
+    def _find_reached_progress(self, epoch: Epoch) -> int:
+        """Returns the progress of the group, up to ``max_steps``."""
+        if self._has_reached_max_steps(epoch) and self._optimizer_steps:
+            return divide_rounding_up(self._trainer.max_steps * self._leased_steps, self._optimizer_steps)
+        return epoch.progress
+
+    def _pass_steps(self, epoch: Epoch, outputs: Any, batch: Any) -> None:
+        """Calls the hooks and loggers for each step that other ranks have made, or until a hook stops the trainer."""
+        trainer = self._trainer
+        loggers, calls = trainer._logger_connector, _find_package(trainer).trainer.call
+        per_step = trainer.accumulate_grad_batches
+        reached = self._find_reached_progress(epoch)
+        if self._run.replaying:
+            self._count_to(reached)
+
+        def call_hooks(name: str, *arguments: Any) -> None:
+            calls._call_callback_hooks(trainer, name, *arguments)
+            calls._call_lightning_module_hook(trainer, name, *arguments)
+
+        self._is_passing = True
+        while self._handled_progress < reached and not (trainer.should_stop and trainer.fit_loop._can_stop_early):
+            first = (self._handled_progress - epoch.origin) * per_step
+            indices = range(first, min(first + per_step, max(trainer.num_training_batches, first + 1)))
+            for index in indices:
+                loggers.on_batch_start(batch)
+                call_hooks("on_train_batch_start", _copy_container(batch), index)
+                if index == indices[-1]:
+                    self._count_to(self._handled_progress + 1)
+                call_hooks("on_train_batch_end", _copy_container(outputs), _copy_container(batch), index)
+                loggers.on_batch_end()
+            loggers.update_train_step_metrics()
+        self._is_passing = False
 
     def _fetch_next_step(self, trainer: Any, epoch: Epoch, is_last_batch: bool) -> None:
         """Fetches the batches of this rank's next step, or ends the epoch if no step follows."""
@@ -739,22 +885,14 @@ class _ElasticLightningCallback(_LightningCallback):
         max_steps = self._trainer.max_steps
         return bool(max_steps >= 0 and self._to_global_step(epoch.progress) >= max_steps)
 
-    def _follow_group_progress(
-        self, trainer: Any, epoch: Epoch, previous_step: int, checkpoint_intervals: list[int]
-    ) -> None:
-        """Moves the trainer's ``global_step`` from ``previous_step`` to the step of the group.
-
-        Until the epoch is closed, the step stops early where the trainer must save or log.
-        """
-        step = self._to_global_step(epoch.progress)
-        if not epoch.is_closed:
-            step = find_next_step(previous_step, step, [*checkpoint_intervals, trainer.log_every_n_steps])
+    def _count_to(self, progress: int) -> None:
+        """Moves ``global_step`` to a progress. Reports the metrics if the trainer logs there, and merges if it saves."""
+        trainer = self._trainer
+        has_advanced = progress > self._handled_progress
+        self._handled_progress = max(self._handled_progress, progress)
+        step = self._to_global_step(self._handled_progress)
         if trainer.max_steps >= 0:
             step = min(step, trainer.max_steps)
-        if self._optimizer_steps:
-            self._handled_progress = divide_rounding_up(step * self._leased_steps, self._optimizer_steps)
-        else:
-            self._handled_progress = epoch.progress
 
         # Lightning reads ``global_step`` from one of these two counts.
         loop = trainer.fit_loop.epoch_loop
@@ -762,6 +900,11 @@ class _ElasticLightningCallback(_LightningCallback):
         loop.manual_optimization.optim_step_progress.total.completed = step
         # This count is the step that loggers see. The trainer adds 1 after this batch.
         loop._batches_that_stepped = max(self._handled_progress - 1, 0)
+
+        if self._has_trained and trainer.log_every_n_steps and step % trainer.log_every_n_steps == 0:
+            self._report_metrics(trainer)
+        if has_advanced and any(step % interval == 0 for interval in self._list_checkpoint_intervals()):
+            self._run.merge(may_lag=True)
 
     def _decide_on_validation(self, trainer: Any, epoch: Epoch) -> None:
         """Marks a validation as due if the batches of all ranks have passed a multiple of the validation interval."""
