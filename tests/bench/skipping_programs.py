@@ -19,7 +19,7 @@ from pathlib import Path
 def time_steps():
     from nexus.torch.auto.clock import Clock
     from nexus.torch.trainers.hugging_face import _HuggingFaceCallback
-    from nexus.torch.trainers.lightning import _FixedLightningCallback
+    from nexus.torch.trainers.lightning.fixed import FixedLightningCallback
 
     seconds, ends = {False: [], True: []}, [time.perf_counter()]
 
@@ -35,7 +35,7 @@ def time_steps():
 
     watch(Clock, "_after_step", lambda clock: clock._is_computed)
     watch(_HuggingFaceCallback, "_announce_step_end", lambda callback: callback._is_computing)
-    watch(_FixedLightningCallback, "optimize", lambda callback: not callback._is_skipping)
+    watch(FixedLightningCallback, "optimize", lambda callback: not callback._is_skipping)
     atexit.register(lambda: print("\nSECONDS", *(statistics.median(seconds[kind]) for kind in (True, False))))
     del sys.argv[0]
     runpy.run_path(sys.argv[0], run_name="__main__")
