@@ -86,7 +86,7 @@ def resume(folder, form, owner, dies):
         schedule.step()
     meet(folder)
     run = nexus.torch.diloco(model, optimizer, None if form == "steps" else loader, every=4)
-    rates, count = {}, start
+    rates, count, history = {}, start, []
 
     def train(batch):
         die(dies and count == 6 * len(loader) + 5)
@@ -96,6 +96,7 @@ def resume(folder, form, owner, dies):
         schedule.step()
 
     for epoch in range(start // len(loader), 8) if form == "epochs" else ():
+        history.append(epoch)
         for batch in loader:
             train(batch)
             count += 1
@@ -107,7 +108,7 @@ def resume(folder, form, owner, dies):
     rates.pop(0, None)  # Without a loader, a rank learns only in its first step that it is early.
     expected = {at: 0.005 * (1 + torch.tensor(torch.pi * at / 256).cos().item()) for at in rates}
     assert min(rates, default=128) >= 128 and rates == pytest.approx(expected, abs=1e-6)
-    assert not Path("epoch-2.txt").exists()
+    assert not Path("epoch-2.txt").exists() and history == ([4, 5, 6, 7] if form == "epochs" else [])
     show(model, count, schedule.last_epoch, run.steps)
 
 

@@ -206,20 +206,17 @@ def accelerate(folder, how):
     model, optimizer, _ = make()
     model, optimizer, loader = accelerator.prepare(model, optimizer, DataLoader(NUMBERED, batch_size, shuffle=True))
     story.begin()
-    nexus.torch.diloco(model, optimizer, loader, every=12)
+    run = nexus.torch.diloco(model, optimizer, loader, every=12)
     scheduler = accelerator.prepare(linear(optimizer, EPOCHS * math.ceil(len(loader) / accumulation)))
     for _ in range(EPOCHS):
         for x, y, numbers in loader:
             with accelerator.accumulate(model):
+                trains = not run.is_void
                 story.samples += numbers.tolist()
                 accelerator.backward(loss(model, x, y))
                 optimizer.step()
                 if accelerator.sync_gradients:
-                    story.step(
-                        scheduler.scheduler.last_epoch,
-                        next(model.parameters()).grad is not None,
-                        scheduler.get_last_lr()[0],
-                    )
+                    story.step(scheduler.scheduler.last_epoch, trains, scheduler.get_last_lr()[0])
                 scheduler.step()
                 optimizer.zero_grad()
     story.end(model, scheduler.scheduler.last_epoch, [], [])
@@ -262,7 +259,7 @@ def test_ranks_join_and_leave(cluster, tmp_path, function, how):
     )  # the other rank may end the epoch meanwhile
     assert function is lightning or saved[-1] == total
     if how == "epochs":
-        assert len(tested) == 3 and tested[-1] == total, tested
+        assert tested == [22, 44, 66, 88][function is lightning :], tested  # Only the log_history is shared.
     elif function is hugging_face and how == "steps":
         assert tested[-3:] == [48, 64, 80], tested
 
@@ -315,7 +312,7 @@ def test_a_void_batch_of_lightning_with_a_scaler_changes_no_weight(fused):
     """On processors Lightning replaces 16-mixed by bfloat16, so the test gives it a scaler."""
     import lightning.pytorch as lightning
 
-    from nexus.torch.trainers.lightning import _ElasticLightningCallback
+    from nexus.torch.trainers.lightning.elastic import ElasticLightningCallback
 
     hooks, changes = Mock(), []
 
@@ -332,7 +329,7 @@ def test_a_void_batch_of_lightning_with_a_scaler_changes_no_weight(fused):
             return None if index == 3 else (self.weight * batch).sum()
 
         def on_before_optimizer_step(self, optimizer):
-            _ElasticLightningCallback.on_before_optimizer_step(hooks, self.trainer, self, optimizer)
+            ElasticLightningCallback.on_before_optimizer_step(hooks, self.trainer, self, optimizer)
 
         def on_train_batch_end(self, *_):
             changes.append(self.weight.tolist() != self.before)

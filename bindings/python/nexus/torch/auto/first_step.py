@@ -2,6 +2,7 @@
 
 Rank 0 publishes the counts of its running loops. A script that is behind them skips steps until it is there, so its
 own code advances its counters and schedules. The training has not begun then, and its loop hears nothing of that.
+What the script has appended to its lists on the way is removed, so that they are as long as those of rank 0.
 """
 
 from __future__ import annotations
@@ -83,6 +84,9 @@ class FirstStep:
         clock.listener = self
         self._spare = spare
         self._has_loader = loader is not None
+        self._variables = variables
+        self._initial_lengths = self._measure_lists()
+        self._first_lengths: dict[str, int] = {}  # Of the lists of rank 0, at its first step.
         self._void_tests = VoidTests(variables, clock.skipper)
         self._files = loop.files
         self._has_asked = False
@@ -101,6 +105,16 @@ class FirstStep:
         self._driver.agree("first step", values)
         return Place.decode(bytes(values.int().tolist()))
 
+    def _measure_lists(self) -> dict[str, int]:
+        return {key: len(items) for key, items in self._variables.find_lists().items()}
+
+    def _shorten_lists(self) -> None:
+        """Removes the oldest of the appended items. The newest may belong to the first step."""
+        for key, items in self._variables.find_lists().items():
+            initial = self._initial_lengths.get(key, 0)
+            surplus = len(items) - self._first_lengths.get(key, len(items))
+            del items[initial : initial + max(surplus, 0)]
+
     def _ask(self, own: Place | None) -> None:
         driver, clock = self._driver, self._clock
         self._has_asked = True
@@ -111,6 +125,8 @@ class FirstStep:
         else:
             first = replica.lead("the first step", lambda: self._agree(own or _NOWHERE))
             clock.first_place = first.encode() if any(first.counts) else None
+            if clock.first_place:
+                self._first_lengths = driver.agree_on_state(self._measure_lists())
         if own and own.is_before(first):
             log.info("rank 0 begins at a later step, so rank %d skips to that step", driver.rank)
             self._target = first
@@ -132,6 +148,7 @@ class FirstStep:
             return True
         self._target = None
         self._void_tests.end()
+        self._shorten_lists()
         if not self._driver.is_catching_up:
             self._files.release()
         self._clock.restore(SavedClock())

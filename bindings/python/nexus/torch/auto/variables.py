@@ -329,6 +329,15 @@ class ScriptVariables:
             if type(value) is dict and len(value) < 64 and all(type(item) in PLAIN_TYPES for item in value.values())
         }
 
+    def find_lists(self) -> Values:
+        """Returns the variables that are lists, such as the losses of all epochs."""
+        return {
+            f"{scope}:{name}": value
+            for scope, variables in self._scopes.walk()
+            for name, value in list(variables.items())
+            if type(value) is list
+        }
+
     def log_restored(self) -> None:
         """Logs which variables the last call of ``write`` has restored, and which it has left to the process."""
         if self._restored_keys:

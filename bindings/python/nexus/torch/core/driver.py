@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import os
 import time
+import zlib
 from collections.abc import Callable, Generator, Sequence
+from contextlib import suppress
 from itertools import repeat
 from typing import Any
 
@@ -23,7 +25,7 @@ from nexus.torch.core.length import LengthEstimator
 from nexus.torch.core.outcome import SavedModelCheck, ScheduleWatch
 from nexus.torch.core.rank import RESUMED, activity, ending, log, own_folder, replica
 from nexus.torch.core.rank.stop_signal import ignore_stop_signal
-from nexus.torch.core.state import SavedClock, State, TrainState
+from nexus.torch.core.state import SavedClock, State, TrainState, pack, unpack
 from nexus.torch.core.state.revision import Revision
 
 _LOOK_INTERVAL_S = 0.1  # A look at the script's loop takes too long for each step of a small model.
@@ -316,6 +318,25 @@ class JobDriver(Driver):
     def agree(self, name: str, offer: torch.Tensor) -> None:
         """Replaces ``offer`` by that of the rank with the first model. The leader of each rank calls it once."""
         raise NotImplementedError
+
+    def agree_on_state(self, own: State) -> State:
+        """Returns the ``own`` of the rank with the first model. All processes of each rank call it once."""
+
+        def agree_on_bytes(name: str, offer: bytes) -> bytes:
+            values = torch.tensor(list(offer), dtype=torch.float32, device="cpu")
+            self.agree(name, values)
+            return bytes(values.int().tolist())
+
+        def ask() -> State:
+            offer = zlib.compress(pack(own)) if own else b""
+            size = int.from_bytes(agree_on_bytes("first state size", len(offer).to_bytes(4, "little")), "little")
+            if not size:
+                return {}
+            with suppress(zlib.error):  # The aggregators have lost the state between the two calls.
+                return unpack(zlib.decompress(agree_on_bytes("first state", offer[:size].ljust(size, b"\0"))))
+            return own
+
+        return replica.lead("the first state", ask) if self.world > 1 else own
 
     def _follow_loop(self, progress: int) -> float:
         """Reports the position of the script's loop, and returns the progress at which it will end, or 0."""

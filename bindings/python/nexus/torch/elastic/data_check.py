@@ -94,7 +94,7 @@ class DataCheck:
             source = "sampler" if isinstance(self._batches, LeasedBatches) else "stream"
             text = (
                 f"the {source} gives rank {rank} another order than other ranks, so an epoch would repeat some samples "
-                "and miss others: sort lists of files, give your own generators a seed, and do not keep what was shuffled"
+                "and miss others: sort lists of files, and give your own generators a seed"
             )
             if record.number == 0:
                 self._fail(text)

@@ -375,7 +375,9 @@ class ElasticDriver(driver.JobDriver):
             batching=replace(batches.batching, epochs=self._total_steps / len(batches)),
             rates_ahead=done,
         )
-        self._learner.connection.timeline.set_first_position(conversion.Conversion(record, len(batches), done), self.seed)
+        self._learner.connection.timeline.set_first_position(
+            conversion.Conversion(record, len(batches), done), self.seed
+        )
         self._first_step = step
 
     @activity.exchanging

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import zlib
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -25,9 +24,7 @@ from nexus.torch.core.state import (
     TrainState,
     generators,
     log_restored,
-    pack,
     schedules,
-    unpack,
     write_gradients,
 )
 from nexus.torch.core.state.revision import warn_of_early_end
@@ -233,24 +230,6 @@ class FixedDriver(driver.JobDriver):
             self.group.parameters(values, name=name, async_op=True).wait(_AGREEMENT_S if self.group.attempt else None)
             offer.copy_(values)
 
-    def agree_on_state(self, own: State) -> State:
-        """Returns the ``own`` of rank 0."""
-
-        def agree_on_bytes(name: str, offer: bytes) -> bytes:
-            values = torch.tensor(list(offer), dtype=torch.float32, device="cpu")
-            self.agree(name, values)
-            return bytes(values.int().tolist())
-
-        def ask() -> bytes:
-            offer = zlib.compress(pack(own)) if own else b""
-            size = int.from_bytes(agree_on_bytes("first state size", len(offer).to_bytes(4, "little")), "little")
-            return agree_on_bytes("first state", offer[:size].ljust(size, b"\0")) if size else b""
-
-        if self.world == 1:
-            return own
-        data = replica.lead("the first state", ask)
-        return dict(unpack(zlib.decompress(data))) if data else {}
-
     def resize_script(self, ratio: float, saved: Snapshot) -> None:
         """Converts the position of a job of another size, whose script has got ``1 / ratio`` times the batches."""
         if self._pending_resize and ratio != 1:
@@ -356,8 +335,14 @@ class FixedDriver(driver.JobDriver):
 
     @property
     def total(self) -> float:
-        """The steps of this rank in the whole training if a framework has told them, and otherwise 0."""
-        return self._total_steps and (self._expected_batches or self._total_steps)
+        """The steps of this rank from its first exchange to the end if a framework has told them, and otherwise 0."""
+        return self._total_steps and (self._expected_batches or self._total_steps) - self._earlier_steps
+
+    @property
+    def _earlier_steps(self) -> int:
+        """The steps before the trainer's own checkpoint with which this job has begun. The learner lacks them."""
+        lead = self._steps - self._learner.batches - self._learner.batches_since_exchange
+        return lead if self._total_steps and lead > 1 and not self.saved else 0  # The present step makes a lead of 1.
 
     def estimate_total(self) -> float | None:
         return self.loop.estimate_total()
@@ -468,7 +453,7 @@ class FixedDriver(driver.JobDriver):
         if self.saved:
             return
         if not self._is_accumulating:
-            self._report_step(self._learner.batches + self._learner.batches_since_exchange + 1)
+            self._report_step(self._learner.batches + self._learner.batches_since_exchange + (self._earlier_steps or 1))
         self._learner.count_batch()
 
     @activity.exchanging
