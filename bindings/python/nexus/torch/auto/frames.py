@@ -90,7 +90,12 @@ def find_scopes(write: bool = False) -> Iterator[tuple[str, Any]]:
 
 def find_loop_variables() -> set[str]:
     """Returns the names that a ``for`` statement assigns, in the functions of the user's script on the call stack."""
-    return {name for frame in _list_script_frames() for name in _list_loop_targets(frame.f_code)}
+    return {name for frame in _list_script_frames() for name in _find_loop_targets(frame.f_code)}
+
+
+@functools.lru_cache(maxsize=256)
+def _find_loop_targets(code: CodeType) -> frozenset[str]:
+    return frozenset(_list_loop_targets(code))
 
 
 def _list_loop_targets(code: CodeType) -> Iterator[str]:

@@ -23,6 +23,8 @@ from nexus.torch.elastic.units import Batching
 
 #: The furthest rank publishes its position at this interval.
 _RECORD_INTERVAL_S = 1.0
+#: Reading the script's state for claims takes at most this share of the time.
+_DESCRIBING_SHARE = 0.02
 
 
 class _Unleased:
@@ -77,6 +79,7 @@ class SharedEpochs(_Unleased):
         self.target: EpochRecord | None = None
         self._checksum = 0  # of the first batch
         self._merged_place = 0, 0  # the epoch and the position
+        self._next_description_time = 0.0
         self._claims = StreamClaims(member, 0, self._write_record)
 
     @property
@@ -159,10 +162,16 @@ class SharedEpochs(_Unleased):
         )
 
     def _write_record(self, taken: int, claims: dict[int, int], is_claim: bool, has_ended: bool = False) -> None:
-        """Only a new claim has the script's state: elsewhere the script is at a place where none can continue."""
+        """Only a new claim has the script's state: elsewhere the script is at a place where none can continue.
+
+        Long lists take a while to read. Then the former state stays, because a late script can skip on from its clock.
+        """
         record = self._participant.record
-        if is_claim or not record or record.number != self.number:
+        began = time.monotonic()
+        is_due = is_claim and replica.lead("the state", lambda: began >= self._next_description_time)
+        if is_due or not record or record.number != self.number or (is_claim and not record.clock):
             record = self._make_record(claims.get(self._member.rank, 0))
+            self._next_description_time = began + (time.monotonic() - began) / _DESCRIBING_SHARE
         self._offer_and_wait(replace(record, batches_given=taken, claims=claims, has_ended=has_ended))
 
     @activity.exchanging
