@@ -49,14 +49,14 @@ def test_a_rank_that_takes_over_within_a_step_computes_that_step_whole(turns, tu
 class Script:
     """A model whose calls are counted, under a clock."""
 
-    def __init__(self):
+    def __init__(self, **options):
         torch.manual_seed(0)
         self.model = nn.Sequential(nn.Linear(4, 8), nn.BatchNorm1d(8), nn.Dropout(), nn.Linear(8, 2))
         self.optimizer = torch.optim.AdamW(self.model.parameters(), 0.1)
         self.scheduler = torch.optim.lr_scheduler.ExponentialLR(self.optimizer, 0.5)
         self.calls = []
         self.model[0].register_forward_hook(lambda *_: self.calls.append(1))
-        self.clock = Clock(DiscoveredState([self.optimizer], []), mock.Mock(before_step=lambda *_: True))
+        self.clock = Clock(DiscoveredState([self.optimizer], []), mock.Mock(before_step=lambda *_: True), **options)
         self.clock.watch_steps()
         self.clock.skipper.install()
 
@@ -105,6 +105,24 @@ def test_the_step_of_another_rank_moves_only_the_clock(turn, change, calls):
     assert script.read() == before and len(script.calls) == calls and script.model[1].num_batches_tracked == 3
     assert (script.clock.steps, script.clock.batches, script.scheduler.get_last_lr()) == (3, 3, [0.0125])
     assert (len(set(losses)) == 1) == (calls == 1)
+
+
+def test_a_long_gap_repeats_the_recent_batches_in_turn():
+    script = Script(has_long_gaps=True)
+    turns = [Turn.OWN] * 4 + [Turn.SKIP] * 6 + [Turn.OWN] + [Turn.SKIP] * 2
+    _, *losses = script.train(turns, lambda x: x + torch.randn(4))  # The first batch may be that of a prefetcher.
+    assert losses[3:9] == losses[2::-1] * 2 and losses[10:] == [losses[9], losses[2]] and len(script.calls) == 5
+
+
+def test_a_loss_from_the_features_of_a_hook_keeps_its_batch():
+    script, features, losses = Script(has_long_gaps=True), [], []
+    script.model[0].register_forward_hook(lambda *arguments: features.append(arguments[2]))
+    for x, y in script._give([Turn.OWN] * 3 + [Turn.SKIP] * 2):
+        loss = nn.functional.mse_loss(script.model(x) + features[-1][:, :2], y)
+        loss.backward()
+        script.optimizer.step()
+        losses.append(loss.item())
+    assert losses[2:] == [losses[2]] * 3
 
 
 def test_a_test_within_a_skipped_step_is_computed():

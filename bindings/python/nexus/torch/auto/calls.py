@@ -161,14 +161,17 @@ class _Call:
 
 
 _PLACEHOLDER = torch.empty(0, device="cpu")
+#: The calls of a batch, by their key and their number.
+Results = dict[tuple[Hashable, int], _Call]
 
 
 class RecordedCalls:
     """The calls of one computed batch up to its last backward pass. Later calls test the model, and are dropped."""
 
     def __init__(self) -> None:
-        self._calls: dict[tuple[Hashable, int], _Call] = {}
-        self._open: dict[tuple[Hashable, int], _Call] = {}  # Since the last backward pass.
+        self._calls: Results = {}
+        self._open: Results = {}  # Since the last backward pass.
+        self._are_complete = True  # The losses follow from the results alone.
         self._counts: Counter[Hashable] = Counter()
 
     def __bool__(self) -> bool:
@@ -179,7 +182,14 @@ class RecordedCalls:
         self._open.clear()
 
     def clear(self) -> None:
-        self._calls.clear()
+        self._calls, self._are_complete = {}, True
+
+    def export(self) -> Results:
+        """Returns the results, or none if a loss needs more, such as features that a hook has kept from the batch."""
+        return self._calls if self._are_complete else {}
+
+    def load(self, results: Results) -> None:
+        self._calls = dict(results)
 
     def _number(self, key: Hashable) -> tuple[Hashable, int]:
         self._counts[key] += 1
@@ -200,7 +210,10 @@ class RecordedCalls:
         """Keeps the calls that lead to a backward pass from these losses. Call it before that pass."""
         outputs = [output for call in self._open.values() for output in call.outputs]
         ends = {output.node for output in outputs}
-        reached = set(walk_graph(losses, ends)) if any(output.is_loss for output in outputs) else set()
+        reached = set(walk_graph(losses, ends))
+        self._are_complete &= len(reached) < _LOSS_NODES_MAX and not any(hasattr(one, "variable") for one in reached)
+        if not any(output.is_loss for output in outputs):
+            reached = set()
         used = [output for output in outputs if output.node in reached]
         for call in self._open.values():
             call.gives_whole_loss = all(one.is_loss for one in used) and any(one in used for one in call.outputs)

@@ -13,6 +13,7 @@ import torch
 
 from nexus.torch.auto import frames
 from nexus.torch.auto.calls import SMALL_BYTES, count_bytes, list_tensors, map_tensors, read_version
+from nexus.torch.auto.recent import ComputedBatch, RecentBatches
 from nexus.torch.auto.seeds import capture_generators
 from nexus.torch.auto.skipping import Skipper, Turn
 from nexus.torch.auto.steps import call_after_skipped_step, call_after_step
@@ -104,7 +105,8 @@ class Clock:
         first_place: See :class:`SavedClock`.
     """
 
-    def __init__(self, train_state: TrainState, listener: StepListener):
+    def __init__(self, train_state: TrainState, listener: StepListener, has_long_gaps: bool = False):
+        """With ``has_long_gaps``, the rank may skip many steps in a row."""
         self._train_state = train_state
         self.listener = listener
         self.skipper = Skipper(train_state, self._decide)
@@ -114,6 +116,8 @@ class Clock:
         self.first_place: bytes | None = None
         self.short_batch: ShortBatch | None = None
         self._last_batch = _LastBatch()
+        self._recent = RecentBatches() if has_long_gaps else None
+        self._is_batch_new = False  # The last batch is not among the recent ones yet.
         self._turns: deque[Turn] = deque(maxlen=1024)  # Of the latest batches.
         self._new_turns = 0  # The last of these, which no call of the script has used yet.
         self._first_draws: int | None = 0  # Before the first call of the script; None once ``look_ahead`` is known.
@@ -224,6 +228,7 @@ class Clock:
 
     def give(self, batch: Any, turn: Turn = Turn.OWN) -> Any:
         """Returns a batch that the script must compute. Call ``end_batch`` before the next one is loaded."""
+        self._remember_batch()
         short = None if self.look_ahead else self.short_batch
         is_short = short is not None and short.matches(batch)
         if short and is_short:
@@ -232,13 +237,26 @@ class Clock:
         if turn is not Turn.FREE and not self.skipper.keeps_results:
             self._last_batch.keep(batch)
             self._repeat_generators = capture_generators()
+            self._is_batch_new = True
         if turn is Turn.DRY and not self.look_ahead:
             self._restore_generators = capture_generators()
         self.begin_batch(turn)
         return batch
 
+    def _remember_batch(self) -> None:
+        if self._recent and self._is_batch_new:
+            # The results belong to the last batch only if the script has used that, and no prefetcher is between.
+            is_used = self._first_draws is None and not (self.look_ahead or self._new_turns)
+            results = self.skipper.calls.export() if is_used else {}
+            self._recent.add(ComputedBatch(self._last_batch.value, self._repeat_generators, results))
+        self._is_batch_new = False
+
     def repeat(self, ends_epoch: bool = False) -> Any:
-        """Returns a batch to skip: the last one, with its random numbers, so that mixup and noise fit the results."""
+        """Returns a batch to skip: a computed one, with its random numbers, so that mixup and noise fit the results."""
+        self._remember_batch()
+        if self._recent and (computed := self._recent.take()):
+            self._last_batch.value, self._repeat_generators, results = computed
+            self.skipper.calls.load(results)
         if not self.look_ahead:
             self._restore_generators = capture_generators()
             self._repeat_generators()

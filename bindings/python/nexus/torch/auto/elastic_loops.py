@@ -92,7 +92,7 @@ class ScriptLoop(ReplayLoop):
         self._run = run
         self._train_state = cast(DiscoveredState, driver.train_state)
         self.has_one_clock = bool(self._train_state.optimizers)
-        self.clock = Clock(self._train_state, self)
+        self.clock = Clock(self._train_state, self, has_long_gaps=True)
         self._seeds = EpochSeeds(driver.rank, driver.attempt)
         self._length = 0  # Of the loader, as the script sees it.
         self._skipped_epochs = 0  # By ``run.epochs``.

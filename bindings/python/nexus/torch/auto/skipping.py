@@ -67,7 +67,7 @@ class Skipper:
         """``decide`` runs before each call of the script, and may call ``begin_batch``."""
         self._train_state = train_state
         self._decide = decide
-        self._calls = RecordedCalls()
+        self.calls = RecordedCalls()
         self._counters = BufferCounters()
         self._test_results: dict[Hashable, Any] = {}
         self.turn = Turn.FREE
@@ -112,9 +112,9 @@ class Skipper:
         warnings.filterwarnings("ignore", "Detected call of `lr_scheduler.step")
 
     def begin_batch(self, turn: Turn) -> None:
-        self.turn = Turn.DRY if turn is Turn.SKIP and not self._calls else turn
+        self.turn = Turn.DRY if turn is Turn.SKIP and not self.calls else turn
         self.has_missed = False
-        self._calls.begin_batch()
+        self.calls.begin_batch()
         if self.turn in (Turn.DRY, Turn.OWN) and not self.keeps_results:
             self.forget_results()
         if not self.is_catching_up:
@@ -122,7 +122,7 @@ class Skipper:
 
     def forget_results(self) -> None:
         """Frees the results of the last computed batch. If the next batch is skipped, it is dry instead."""
-        self._calls.clear()
+        self.calls.clear()
         self._gradients = []
 
     def forget_gradients(self) -> None:
@@ -172,7 +172,7 @@ class Skipper:
         key = id(module), has_graph, module.training
         if self.turn is Turn.SKIP and not is_test:
             given = arguments, options
-            result = MISSING if self.keeps_results else self._calls.replay(key, given, needs_equal=self.has_missed)
+            result = MISSING if self.keeps_results else self.calls.replay(key, given, needs_equal=self.has_missed)
             if has_graph:
                 self._inputs_with_gradients += [one for one in list_tensors((arguments, options)) if one.requires_grad]
             if result is not MISSING:
@@ -191,7 +191,7 @@ class Skipper:
             compute = functools.partial(self._counters.measure, module, compute)
         result = self._look(compute) if may_test or self.turn is Turn.FREE else compute()
         if self.turn in (Turn.DRY, Turn.OWN) and not (is_test or self.keeps_results):
-            self._calls.record(key, (arguments, options), result)
+            self.calls.record(key, (arguments, options), result)
         return result
 
     # ---- gradients ----
@@ -219,7 +219,7 @@ class Skipper:
         self.has_foreign_gradients = not (is_own or self.has_gradients)
         self.has_gradients |= is_own
         self._is_hollow = False
-        self._calls.commit(losses)
+        self.calls.commit(losses)
         self._run(backward, tensors, *arguments, **options)
         if self.turn is not Turn.FREE:
             self._gradients = [(one, one.grad) for one in self._list_parameters() if one.grad is not None]
@@ -247,11 +247,11 @@ class Skipper:
         inputs = (inputs,) if is_a(inputs, torch.Tensor) else tuple(inputs)
         key = "grad", *(tensor.shape for tensor in inputs)
         if self.turn is Turn.SKIP:
-            result = self._calls.replay(key, (), needs_equal=False)
+            result = self.calls.replay(key, (), needs_equal=False)
             return tuple(torch.zeros_like(one).requires_grad_() for one in inputs) if result is MISSING else result
         result = self._run(grad, outputs, inputs, *arguments, **options)
         if self.turn is not Turn.FREE and not self.keeps_results:
-            self._calls.record(key, (), result)
+            self.calls.record(key, (), result)
         return result
 
     def _clip(self, clip: _Function, /, *arguments: Any, **options: Any) -> Any:

@@ -1,0 +1,45 @@
+"""Lets a long run of skipped steps repeat several computed batches. Otherwise one loss would decide an epoch's mean."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from nexus.torch.auto.calls import Results, count_bytes, list_tensors
+
+_BATCHES_MAX = 8
+_BATCH_BYTES_MAX = 4 << 20  # With its results.
+
+
+class ComputedBatch(NamedTuple):
+    """All that a skipped step repeats."""
+
+    batch: Any
+    repeat_generators: Callable[[], None]
+    results: Results
+
+
+class RecentBatches:
+    """The last computed batches, newest first, as long as they are small and have the same shapes."""
+
+    def __init__(self) -> None:
+        self._batches: deque[ComputedBatch] = deque(maxlen=_BATCHES_MAX)
+        self._shapes: list[Any] = []
+        self._repeats = 0  # Since the last computed batch.
+
+    def add(self, computed: ComputedBatch) -> None:
+        tensors = list_tensors(computed.batch)
+        shapes = [tensor.shape for tensor in tensors]
+        size = sum(map(count_bytes, tensors)) + sum(call.count_bytes() for call in computed.results.values())
+        is_usable = bool(tensors and computed.results) and size <= _BATCH_BYTES_MAX
+        if not is_usable or shapes != self._shapes:
+            self._batches.clear()
+        if is_usable:
+            self._batches.appendleft(computed)
+        self._shapes, self._repeats = shapes, 0
+
+    def take(self) -> ComputedBatch | None:
+        """Returns the batch for the next skipped step, or None if only the last one can be repeated."""
+        self._repeats += 1
+        return self._batches[(self._repeats - 1) % len(self._batches)] if self._batches else None
