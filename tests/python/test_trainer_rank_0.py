@@ -13,6 +13,7 @@ from test_trainers import needs, write_diary
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
+from nexus.torch.fixed.journal import Journal
 
 pytestmark = pytest.mark.nightly
 
@@ -28,6 +29,7 @@ def compute(folder, net, x, y, numbers):
     value = loss(net, x, y)
     write_diary(folder, "samples", numbers.tolist(), value.item())
     time.sleep(0.02 * is_in_job())
+    die(is_in_job() and os.environ.get("KILL") and 200 <= numbers[0] < 216 and len(read(folder, RANK, "samples")) > 12)
     return value
 
 
@@ -104,13 +106,15 @@ def make_lightning_trainer(**options):
 
 def join(folder, trainer):
     if is_in_job():
+        Journal.has_time_for_snapshot = False  # A killed rank repeats its steps since the checkpoint.
         Path(folder, "meeting").mkdir(exist_ok=True)
         meet(Path(folder, "meeting"))
     nexus.torch.diloco(trainer, every=4)
 
 
 def read(folder, rank, kind):
-    entries = map(json.loads, Path(folder, f"diary {rank}").read_text().splitlines())
+    """A restarted rank writes some entries twice."""
+    entries = map(json.loads, dict.fromkeys(Path(folder, f"diary {rank}").read_text().splitlines()))
     return [values for entry_kind, *values in entries if entry_kind == kind]
 
 
@@ -128,7 +132,10 @@ def test_all_ranks_begin_and_end_with_rank_0(cluster, tmp_path, function, gang):
     (before := tmp_path / "before").mkdir()
     checkpoint = function(str(before), None)
     untrained_loss = max(value for _, value in read(before, 0, "samples")[:4])
-    printed = cluster.run(function, str(tmp_path), checkpoint, gang=gang)
+    printed = cluster.run(
+        function, str(tmp_path), checkpoint, gang=gang, restart=RESTART, env={"KILL": "1" * (gang is FIXED)}
+    )
+    assert "has got the state of" not in printed[1] and ("continues at step" in printed[1]) == (gang is FIXED), printed
 
     steps = [{step: rate for step, rate in read(tmp_path, rank, "step") if step > FIRST} for rank in range(2)]
     assert list(steps[0]) == list(range(FIRST + 1, LAST + 1)), printed

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 from nexus.torch.auto.calls import Results, count_bytes, list_tensors
 
-_BATCHES_MAX = 8
-_BATCH_BYTES_MAX = 4 << 20  # With its results.
+_BATCHES_MAX = 32
+_BYTES_MAX = 32 << 20  # Of all batches and their results.
 
 
 class ComputedBatch(NamedTuple):
@@ -21,7 +21,7 @@ class ComputedBatch(NamedTuple):
 
 
 class RecentBatches:
-    """The last computed batches, newest first, as long as they are small and have the same shapes."""
+    """The last computed batches, newest first, as many as are small together and have the same shapes."""
 
     def __init__(self) -> None:
         self._batches: deque[ComputedBatch] = deque(maxlen=_BATCHES_MAX)
@@ -32,11 +32,13 @@ class RecentBatches:
         tensors = list_tensors(computed.batch)
         shapes = [tensor.shape for tensor in tensors]
         size = sum(map(count_bytes, tensors)) + sum(call.count_bytes() for call in computed.results.values())
-        is_usable = bool(tensors and computed.results) and size <= _BATCH_BYTES_MAX
+        is_usable = bool(tensors and computed.results) and size <= _BYTES_MAX
         if not is_usable or shapes != self._shapes:
             self._batches.clear()
         if is_usable:
             self._batches.appendleft(computed)
+        while len(self._batches) * size > _BYTES_MAX:
+            self._batches.pop()
         self._shapes, self._repeats = shapes, 0
 
     def take(self) -> ComputedBatch | None:

@@ -19,6 +19,7 @@ from nexus.torch.auto import frames
 from nexus.torch.auto.buffers import BufferCounters, keep_statistics
 from nexus.torch.auto.calls import MISSING, RecordedCalls, list_tensors, map_tensors, walk_graph
 from nexus.torch.auto.loop_end import LoopEnd
+from nexus.torch.core.model import shards
 from nexus.torch.core.rank import activity, uncompiled
 from nexus.torch.core.state import TrainState
 
@@ -210,6 +211,7 @@ class Skipper:
         self.backward_passes += 1
         losses = list_tensors(tensors)
         if self.turn is Turn.SKIP:
+            shards.reshard()  # As after a computed pass. A test leaves FSDP2 with whole parameters.
             self._lend_gradients(losses)
             return
         is_own = self.turn is not Turn.DRY

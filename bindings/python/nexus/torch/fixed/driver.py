@@ -497,7 +497,7 @@ class FixedDriver(driver.JobDriver):
         """Saves the state if that is due. The loop must be at a place where a restarted loop could continue."""
         if self._is_accumulating and shards.is_in_use():
             return  # FSDP2 may keep accumulated gradients where nobody can read them.
-        is_first = not (self._has_saved or self.version or self.steps or self._learner.batches)
+        is_first = not (self._has_saved or self.version or self.steps > self._earlier_steps or self._learner.batches)
         self._learner.save(can_continue=True, is_first=is_first)
         self._has_saved = True
 

@@ -344,7 +344,7 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
         """Joins the other ranks and trains: from rank 0's checkpoint, or after a restart from the saved step."""
         trainer = self._trainer
         folder = _find_checkpoint(trainer, checkpoint)
-        has_weights = folder and is_first_start(self._run) and not trainer.is_fsdp_enabled
+        has_weights = folder and not os.environ.get("NEXUS_RESUMED") and not trainer.is_fsdp_enabled
         if has_weights:  # All ranks get the weights that rank 0 has when it joins them.
             trainer._load_from_checkpoint(folder)
         if trainer.optimizer is None and not trainer.is_fsdp_enabled:

@@ -98,16 +98,19 @@ class LightningCallback:
         total_steps = estimated_steps if 0 < estimated_steps < math.inf else 0
         # The epochs decide the length only without ``max_steps``. For Lightning, -1 means that there is no limit.
         epochs = max(trainer.max_epochs or 0, 0) if trainer.max_steps < 0 else 0
+        # With manual optimization, ``max_steps`` counts the steps of each optimizer.
+        per_batch = len(trainer.optimizers) if total_steps == trainer.max_steps else 1
+        own_total = self._count_own_steps(total_steps // max(per_batch, 1))
         saved_position = self._run.attach(
-            module, trainer.optimizers, total=total_steps, epochs=epochs, own_total=self._count_own_steps(total_steps)
+            module, trainer.optimizers, total=total_steps, epochs=epochs, own_total=own_total
         )
         self._register_schedulers()
         self._initial_schedulers = list(self._run.state[SCHEDULERS_KEY])
         return saved_position
 
     def _count_own_steps(self, total_steps: int) -> int:
-        """Returns how many of the training's steps this rank computes, or 0 if that is not known."""
-        return 0
+        """Returns how many of the training's steps the progress of this rank counts."""
+        return total_steps
 
     def on_train_batch_start(self, trainer: Any, module: Any, batch: Any, index: int) -> None:
         """Begins the run's step at the first batch of a step. There the run may save or restore its state.
