@@ -86,7 +86,7 @@ class FirstStep:
         self._has_loader = loader is not None
         self._variables = variables
         self._initial_lengths = self._measure_lists()
-        self._first_lengths: dict[str, int] = {}  # Of the lists of rank 0, at its first step.
+        self._kept_lengths: dict[str, int] = {}  # What a list has at the first step, here or on rank 0.
         self._void_tests = VoidTests(variables, clock.skipper)
         self._files = loop.files
         self._has_asked = False
@@ -112,7 +112,7 @@ class FirstStep:
         """Removes the oldest of the appended items. The newest may belong to the first step."""
         for key, items in self._variables.find_lists().items():
             initial = self._initial_lengths.get(key, 0)
-            surplus = len(items) - self._first_lengths.get(key, len(items))
+            surplus = len(items) - self._kept_lengths.get(key, len(items))
             del items[initial : initial + max(surplus, 0)]
 
     def _ask(self, own: Place | None) -> None:
@@ -126,7 +126,9 @@ class FirstStep:
             first = replica.lead("the first step", lambda: self._agree(own or _NOWHERE))
             clock.first_place = first.encode() if any(first.counts) else None
             if clock.first_place:
-                self._first_lengths = driver.agree_on_state(self._measure_lists())
+                lengths = self._measure_lists()
+                first_lengths = driver.agree_on_state(lengths)
+                self._kept_lengths = {key: max(size, lengths.get(key, 0)) for key, size in first_lengths.items()}
         if own and own.is_before(first):
             log.info("rank 0 begins at a later step, so rank %d skips to that step", driver.rank)
             self._target = first

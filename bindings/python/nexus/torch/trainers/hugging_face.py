@@ -108,6 +108,7 @@ class _HuggingFaceCallback:
         self._trainer = trainer
         self._meter = MetricReporter(run)
         self._train_was_called = False
+        self._has_begun = False  # The trainer has loaded its checkpoint, if it has one.
         self._is_step_counted = False  # The run has been told of the current step.
         self._first_step = 0  # The ``global_step`` of the checkpoint from which the trainer resumes.
         self._next_epoch = 0
@@ -231,6 +232,7 @@ class _HuggingFaceCallback:
 
     def _attach(self, state: Any, trainer_objects: dict[str, Any], own_total: int = 0) -> None:
         """Gives the run the model, optimizer and scheduler that ``on_train_begin`` has got, and the scaler."""
+        self._has_begun = True
         scheduler = trainer_objects["lr_scheduler"]
         self._run.attach(
             self._trainer.model,
@@ -371,11 +373,10 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
         return train_from(folder if files else None)
 
     def _keep_weights(self, folder: str | None) -> None:
-        """Keeps the trainer from loading weights from this folder, once. The model has them already."""
-        folders = [folder]
+        """Keeps the trainer from loading weights from this folder before it trains. The model has them already."""
 
         def load_weights(original: Any, path: Any, *others: Any, **options: Any) -> Any:
-            return folders.clear() if path in folders else original(path, *others, **options)
+            return None if path == folder and not self._has_begun else original(path, *others, **options)
 
         wrap_method(self._trainer, "_load_from_checkpoint", load_weights)
 
@@ -632,7 +633,6 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
         self._joined_step = 0  # The steps up to here were made before this rank joined.
         self._step_increment = 0  # By how much the current step advances ``global_step``.
         self._has_trained = False  # This rank has made a step that was not void.
-        self._has_begun = False
         self._shared_logs: list[dict[str, Any]] = []
 
     def _list_event_hooks(self) -> dict[str, Callable[..., Any]]:
@@ -738,7 +738,6 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
     def on_train_begin(self, args: Any, state: Any, control: Any, **trainer_objects: Any) -> None:
         """Starts the run. A restarted rank also looks for its best checkpoint, and warns if it finds none."""
         self._run.state["trainer.log_history"] = self._shared_logs
-        self._has_begun = True
         self._attach(state, trainer_objects)
         self._run.begin_at(self._first_step, **self._describe_steps(state))
         self._run.start()
