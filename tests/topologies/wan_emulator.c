@@ -234,7 +234,8 @@ static site_t *destination (const packet_t *packet)
     return known ? &sites[to[2] - 1] : NULL;
 }
 
-static void take (site_t *site, int64_t now)
+/*  A packet is timed when it is read. An earlier time would shorten its delay on a busy machine. */
+static void take (site_t *site)
 {
     for (int i = 0; i < BATCH; i++) {
         uint8_t data[65536];
@@ -247,7 +248,7 @@ static void take (site_t *site, int64_t now)
         packet->size = (size_t)size;
         memcpy (packet->data, data, (size_t)size);
         if (destination (packet))
-            path_enter (&site->up, packet, now);
+            path_enter (&site->up, packet, now_ns ());
         else
             free (packet);
     }
@@ -319,7 +320,8 @@ int main (int argc, char **argv)
         int64_t now = now_ns ();
         follow_rules (argv[1], now);
         for (size_t i = 0; i < site_count; i++)
-            take (&sites[i], now);
+            take (&sites[i]);
+        now = now_ns ();
         deliver (now);
         wait_for_packets (now);
     }
