@@ -25,6 +25,8 @@ ENDED = ("succeeded", "failed", "cancelled", "timed_out")
 # A short rank spends 40 % of its time in the garbage collector, while it imports PyTorch and while it ends.
 # Triton, which is only for GPUs, would print the frozen objects as leaks.
 QUICK_START = "import atexit, gc, sys; gc.set_threshold(100_000); atexit.register(gc.freeze); sys.modules['triton'] = None"
+# Since Python 3.14, each worker of a loader would import PyTorch again, in each epoch.
+QUICK_START += "; import multiprocessing; multiprocessing.set_forkserver_preload(['torch', 'pytest'])"
 
 
 def pytest_configure(config: pytest.Config) -> None:

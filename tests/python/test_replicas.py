@@ -267,7 +267,9 @@ def test_an_elastic_job_trains_each_sample_with_a_killed_follower(cluster, tmp_p
     most = 3 * EPOCHS if other_batch == 2 else 6 * EPOCHS
     counts = Counter(sample.split(":")[1] for one in read_steps(tmp_path) for sample in one)
     assert set(counts.values()) <= set(range(2 * EPOCHS, most + 1))
-    assert len(samples) > 0.95 * 2 * EPOCHS * SAMPLES and sum(samples.values()) < 1.15 * 2 * EPOCHS * SAMPLES
+    # A script that makes every step has no place left for the lost batches, so they move into later epochs.
+    assert len(samples) > (0.95 if form == "class" else 0.9) * 2 * EPOCHS * SAMPLES
+    assert sum(samples.values()) < 1.15 * 2 * EPOCHS * SAMPLES
     assert re.findall("end 0 (.*)", printed[0]) == [f"2 {EPOCHS * SAMPLES} {SAMPLES // 2} {EPOCHS * SAMPLES}"] * 2
 
 
