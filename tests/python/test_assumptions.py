@@ -190,7 +190,8 @@ def draw_batches(kill):
         ]
         optimizer.zero_grad()
         scaler.scale(loss(model, x, y)).backward()
-        state["mean"].lerp_(x[0], 0.1)
+        if not run.is_void:  # The batch of a skipped step depends on the steps that this process has computed.
+            state["mean"].lerp_(x[0], 0.1)
         if RANK and number in (0, 11, 12) and scaler.is_enabled():
             model[0].weight.grad[0, 0] = float("inf")
         scaler.step(optimizer)
@@ -213,13 +214,13 @@ def follow_averages(kill):
     model, optimizer, loader = make(shuffle=True)
     teacher, twin = copy.deepcopy(model).requires_grad_(False), copy.deepcopy(model)
     named, unnamed = ({name: one.clone() for name, one in model.state_dict().items()} for _ in range(2))
-    nexus.torch.diloco([model, teacher], optimizer, loader, every=6, state={"average": named})
+    run = nexus.torch.diloco([model, teacher], optimizer, loader, every=6, state={"average": named})
     seen = []
     for epoch in range(5):
         total = 0.0
         for number, batch in enumerate(loader):
             step(model, optimizer, batch)
-            total += float(batch[0].sum())
+            total += 0 if run.is_void else float(batch[0].sum())  # A restarted rank repeats another batch at first.
             for average in (named, unnamed, twin.state_dict(), *[teacher.state_dict()] * bool(epoch)):
                 for name, value in model.state_dict().items():
                     average[name].lerp_(value, 0.1)
@@ -301,25 +302,26 @@ def count_steps(method, slow_disk=False):
     for _ in range(3):
         for batch in loader:
             number = next(numbers)
-            if slow_disk and number == 20 and RANK == 1 and os.environ["NEXUS_ATTEMPT"] == "0":
+            if slow_disk and number == 44 and RANK == 1 and os.environ["NEXUS_ATTEMPT"] == "0":
                 Journal.write_snapshot = lambda *_: None  # the rank repeats the next exchange
-            die(number == 26)
+            die(number == (26 if method == "ddp" else 58))  # Finished epochs are replayed with one batch.
             optimizer.param_groups[0]["lr"] = 0.01 / number
             step(net, optimizer, batch)
+    print("rate", optimizer.param_groups[0]["lr"])
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(
-    ("method", "slow_disk"),
-    [
-        ("diloco", False),
-        pytest.param("diloco", True, marks=pytest.mark.nightly),
-        pytest.param("ddp", False, marks=pytest.mark.nightly),
-    ],
-)
-def test_a_rate_that_a_restart_has_changed_fails_the_job(cluster, method, slow_disk):
-    printed = failure(cluster, count_steps, method, slow_disk, restart={"attempts": 1, "delay": "100ms"})
+def test_a_rate_that_a_restart_has_changed_fails_a_synchronous_job(cluster):
+    printed = failure(cluster, count_steps, "ddp", restart={"attempts": 1, "delay": "100ms"})
     assert "learning rate" in printed and "state={" in printed
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("slow_disk", [False, True])
+def test_a_rate_that_a_restart_has_changed_follows_rank_0(cluster, slow_disk):
+    printed = cluster.run(count_steps, "diloco", slow_disk, restart={"attempts": 1, "delay": "100ms"})
+    first, restarted = (float(re.search("^rate (.*)", text, re.MULTILINE)[1]) for text in printed)
+    assert "takes the learning rate of rank 0" in printed[1] and restarted == pytest.approx(first, rel=0.15)
 
 
 # ---- only the optimizer changes the weights ---------------------------------------------------------------------

@@ -245,7 +245,7 @@ def test_a_job_that_has_succeeded_trains_on_with_the_changes_of_its_script(clust
     if how in ("class", "trainer", "lightning"):
         assert "the script has changed the number of epochs from 2 to 4" in log
     if how in ("lines", "ddp") and ":" not in ranks:
-        assert f"epoch 3 is over after {4 * BATCHES // int(ranks[0])}" in log
+        assert f"epoch 3 is over after {4 * BATCHES // (2 if how == 'ddp' else 1)}" in log
     if "first" in log.split():
         assert read_sum(log, "first") == before
     if (how, ranks) != ("lines", "1"):

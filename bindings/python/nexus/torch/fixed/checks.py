@@ -121,7 +121,9 @@ class ConsistencyChecks:
             may_differ: A trainer may have given each rank its own weights, so a difference is no error.
         """
         rank = self._group.rank
-        if not is_same and not may_differ and not sketches_are_close([digest.sketch for digest in digests]):
+        # A rank that has loaded weights, such as its best ones, has another model on purpose.
+        sketches = [digest.sketch for digest in digests if not digest.weights]
+        if not is_same and not may_differ and not sketches_are_close(sketches):
             cause = f"rank {rank} has changed {changed[0]}" if changed else "a rank has changed parameters"
             raise ending.record_disagreement(
                 self._group,
