@@ -179,8 +179,8 @@ def learn_the_same() -> None:
     """All ranks train on the same data: the script seeds itself, as many do."""
     model = make_model()
     optimizer = torch.optim.SGD(model.parameters(), 0.1)
-    nexus.torch.diloco(model, optimizer, every=2)
-    for step in range(4):
+    run = nexus.torch.diloco(model, optimizer, every=2)
+    for step in range(run.steps, 4):  # so each rank computes all steps
         learn(model, optimizer, batch(0, step))
 
 
@@ -206,7 +206,7 @@ def fail(how: str) -> None:
             raise AssertionError
         for step in range(4):
             x = batch(group.rank, step)
-            learn(model, optimizer, x * float("nan") if step == 1 and how == "nan" else x)
+            learn(model, optimizer, x * float("nan") if step < 2 and how == "nan" else x)
     except nexus.Invalid as error:
         print(f"error after {time.monotonic() - began:.3f} s:", error, flush=True)
 
@@ -246,4 +246,4 @@ def embed() -> None:
 @pytest.mark.nightly
 def test_sparse_gradients_and_frozen_layers(cluster: Cluster) -> None:
     printed = [find(text, "final") for text in cluster.run(embed)]
-    assert printed[0] == printed[1] and printed[0].startswith("final 10 4 ")
+    assert printed[0] == printed[1] and printed[0].startswith("final 20 4 ")

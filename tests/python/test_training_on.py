@@ -346,7 +346,7 @@ def counted(folder, _):
     script = Script(folder)
     optimizer, batches = script.make_optimizer(), (batch for _ in range(10_000) for batch in script.loader)
     run = nexus.torch.diloco(script.model, optimizer, script.loader, every=4)
-    if script.is_advised:
+    if script.uses_while:
         number = 0
         while number < script.epochs * BATCHES:
             script.step(*next(batches), optimizer, run)
@@ -368,10 +368,10 @@ def test_the_way_to_the_checkpoint_does_not_mislead_a_script(cluster, tmp_path):
 
 @nightly
 @pytest.mark.parametrize("ranks", ["1", "2"])
-def test_a_loop_that_begins_anew_stops_and_the_advised_one_continues(cluster, tmp_path, ranks):
+@pytest.mark.parametrize("uses_while", [False, True])
+def test_a_loop_over_steps_continues_with_the_steps_of_one_machine(cluster, tmp_path, ranks, uses_while):
     jobs = Jobs(cluster, tmp_path, "lines", ranks, counted)
-    jobs.start(epochs=1000, is_advised=False)
+    jobs.start(epochs=1000, uses_while=uses_while)
     jobs.stop_after(5.5 * BATCHES)
-    jobs.start(epochs=40, is_advised=False)
-    assert cluster.wait(jobs.job) == "failed" and "`while number < total:`" in cluster.nexus("job", "show", jobs.job)
-    assert f"the optimizer has made {40 * BATCHES} steps" in jobs.run(epochs=40, is_advised=True)
+    log = jobs.run(epochs=40, uses_while=uses_while)
+    assert f"the optimizer has made {40 * BATCHES // int(ranks)} steps" in log, log
