@@ -86,7 +86,7 @@ def measure(layers: int, overlap: int) -> None:
     for _ in range(3):
         for x in loader:
             step(x)
-            if RANK == 1 and not run.replaying and (attempt, run.steps) in ((0, 6), (1, 10)):
+            if RANK == 1 and not run.replaying and (attempt, run.steps) in ((0, 12), (1, 20)):
                 print("copies", (peak() - plain) / (4 << 20) / layers, flush=True)
                 if attempt:
                     lose_files()

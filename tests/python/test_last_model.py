@@ -305,13 +305,14 @@ def mark_columns(folder):
     run = nexus.torch.diloco(model, optimizer, loader, every=6, outer_lr=1, outer_momentum=0, codec="none")
     for _ in range(1000):
         for _ in loader:
+            if run.is_void:
+                optimizer.step()
+                continue
             column = take_column(folder)
             model[0].grad, get_view()["is_own"][column] = torch.zeros_like(model[0]), True
             model[0].grad[:, column] = -1
             optimizer.step()
             time.sleep(0.05 if column < COLUMNS - 500 else 5)
-            if run.replaying:
-                continue
             check_view(model[0].detach())
             if column % 16 == 0:
                 torch.save(get_view()["merged"], new := Path(folder, f"{os.getpid()}.new"))
@@ -384,7 +385,8 @@ def test_counters_schedulers_and_frozen_weights_continue(cluster, tmp_path, kind
     job = cluster.nexus("job", "resume", first).strip()
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
     frozen = re.search("frozen .*", cluster.logs(first, 0).rpartition("end ")[2])[0]
-    assert f"end 4.0 1.875 {frozen}" in cluster.logs(job, 0) and "repeat some steps" not in cluster.logs(job, 0)
+    weight = 1.875 / GANGS[kind]["min"]  # A merge takes the mean of the ranks' steps.
+    assert f"end 4.0 {weight} {frozen}" in cluster.logs(job, 0) and "repeat some steps" not in cluster.logs(job, 0)
 
 
 def test_pruning_after_the_start_gets_a_warning(monkeypatch):

@@ -151,9 +151,11 @@ def test_the_replicas_of_a_trainer_train_each_sample(request, tmp_path, program,
     results = [json.loads(one) for one in re.findall(r"result (\[.*)", printed[0])]
     loss, steps, is_sharded = results[0]
     assert results == [results[0]] * 2 and loss < LOSS_MAX and is_sharded == (inside == "fsdp")
-    assert steps == EPOCHS * SAMPLES // (16 if kind == "fixed" else 4)
+    assert steps == EPOCHS * SAMPLES // (8 if kind == "fixed" else 4)
     samples = Counter(" ".join(path.read_text() for path in tmp_path.glob("samples *")).split())
     assert len(samples) == SAMPLES and min(samples.values()) >= EPOCHS - (kind == "elastic")
-    assert EPOCHS * SAMPLES <= samples.total() < 1.4 * EPOCHS * SAMPLES
+    # A script's own loop has no further places for lost batches, so it drops them if the killed rank returns too late.
+    assert EPOCHS * SAMPLES * (0.95 if program is accelerate and kind == "elastic" else 1) <= samples.total()
+    assert samples.total() < 1.4 * EPOCHS * SAMPLES
     if kind == "fixed":
         assert "rank 1 continues at step" in printed[1] and f"result {json.dumps(results[0])}" in printed[1]

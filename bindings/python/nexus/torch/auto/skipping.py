@@ -80,6 +80,7 @@ class Skipper:
         self._is_looking = False  # In a test or a save, such as the state_dict of all layers.
         self._is_hollow = False  # The last backward pass was skipped, and there is nothing to train.
         self.has_foreign_gradients = False
+        self._has_made_gradients = False  # A skipped or dry pass has given parameters gradients that they lacked.
         self._gradients: list[tuple[torch.Tensor, torch.Tensor]] = []  # Of the last computed batch.
         self._norms: dict[int, Any] = {}  # By the number of the clipping within its step.
         self._clippings = 0
@@ -133,7 +134,7 @@ class Skipper:
 
     def disown_gradients(self) -> None:
         """Records that the present gradients must not train the model, although this rank has computed them."""
-        self.has_gradients, self.has_foreign_gradients = False, True
+        self.has_gradients, self.has_foreign_gradients, self._has_made_gradients = False, True, True
         self.turn = min(self.turn, Turn.DRY)
 
     def adopt_gradients(self, has_any: bool) -> None:
@@ -216,8 +217,8 @@ class Skipper:
             return
         is_own = self.turn is not Turn.DRY
         if is_own and self.has_foreign_gradients:
-            for parameter in self._list_parameters():
-                parameter.grad = None
+            self._clear_gradients()
+        self._has_made_gradients = not is_own
         self.has_foreign_gradients = not (is_own or self.has_gradients)
         self.has_gradients |= is_own
         self._is_hollow = False
@@ -225,6 +226,14 @@ class Skipper:
         self._run(backward, tensors, *arguments, **options)
         if self.turn is not Turn.FREE:
             self._gradients = [(one, one.grad) for one in self._list_parameters() if one.grad is not None]
+
+    def _clear_gradients(self) -> None:
+        """A script that zeroes its gradients in place keeps them. New ones in each step would fragment its memory."""
+        for parameter in self._list_parameters():
+            if self._has_made_gradients:
+                parameter.grad = None
+            elif parameter.grad is not None:
+                parameter.grad.detach().zero_()
 
     def _lend_gradients(self, losses: list[torch.Tensor]) -> None:
         """Scripts read gradients without asking whether there are any, also those of their inputs."""
@@ -239,7 +248,7 @@ class Skipper:
         self._is_hollow = self.has_foreign_gradients = True
         for parameter, gradient in self._gradients:
             if parameter.grad is None and (parameter.dtype, parameter.shape) == (gradient.dtype, gradient.shape):
-                parameter.grad = gradient
+                parameter.grad, self._has_made_gradients = gradient, True
 
     def _differentiate(self, grad: _Function, outputs: Any, inputs: Any, *arguments: Any, **options: Any) -> Any:
         """Replaces ``torch.autograd.grad``, as in a gradient penalty. A replayed output has no graph to its input."""
