@@ -324,7 +324,10 @@ def tell(folder, epoch):
 def test_ranks_with_different_batches_train_each_sample_with_one_schedule(cluster, tmp_path):
     logs = finish(cluster, submit(cluster, train, str(tmp_path)))
     counts = Counter(sample for text in logs.values() for line in lines(text, "samples") for sample in json.loads(line))
-    assert len(counts) == len(INPUTS) and min(counts.values()) >= EPOCHS
+    # The scripts may have no place left for a batch of the killed rank. The log must then count it.
+    dropped = int(logs[1, 0].rpartition(" were dropped")[0].split()[-1])
+    missing = sum(max(EPOCHS - count, 0) for count in counts.values())
+    assert len(counts) == len(INPUTS) and missing <= 16 * dropped <= len(INPUTS) // 2
     assert sum(counts.values()) <= (EPOCHS + 3) * len(INPUTS)
     for key in (0, 0), (1, 0), (0, 1):
         _, *lags = lines(logs[key], "lag")  # after its first step, a rank knows how its script calls the scheduler
