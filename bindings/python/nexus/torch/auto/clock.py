@@ -245,7 +245,7 @@ class Clock:
 
     def _remember_batch(self) -> None:
         if self._recent and self._is_batch_new:
-            # The results belong to the last batch only if the script has used that, and no prefetcher is between.
+            # The results belong to an earlier batch if the last one is still unused, as in a prefetcher.
             is_used = self._first_draws is None and not (self.look_ahead or self._new_turns)
             results = self.skipper.calls.export() if is_used else {}
             self._recent.add(ComputedBatch(self._last_batch.value, self._repeat_generators, results))

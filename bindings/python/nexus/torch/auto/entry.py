@@ -48,7 +48,7 @@ def diloco(
         nexus.torch.diloco(trainer)
 
     A job trains the steps and the samples that the script trains on one machine. Each rank runs every step of the loop.
-    One rank computes a step, and the others skip it: they get their last batch and its results again.
+    One rank computes a step, and the others skip it: they get a recent batch and its results again.
 
     After some steps, and at the end of each epoch, the ranks exchange what they have learned: DiLoCo (Douillard et al.
     2023). So slow networks suffice. A rank that fails is restarted, and continues where it was, without code for it.

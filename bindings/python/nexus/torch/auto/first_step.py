@@ -2,7 +2,7 @@
 
 Rank 0 publishes the counts of its running loops. A script that is behind them skips steps until it is there, so its
 own code advances its counters and schedules. The training has not begun then, and its loop hears nothing of that.
-What the script has appended to its lists on the way is removed, so that they are as long as those of rank 0.
+Afterwards, this module removes the items that the skipped steps have appended to lists.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class FirstStep:
         self._has_loader = loader is not None
         self._variables = variables
         self._initial_lengths = self._measure_lists()
-        self._kept_lengths: dict[str, int] = {}  # What a list has at the first step, here or on rank 0.
+        self._kept_lengths: dict[str, int] = {}  # The length of each list after the skipped steps.
         self._void_tests = VoidTests(variables, clock.skipper)
         self._files = loop.files
         self._has_asked = False

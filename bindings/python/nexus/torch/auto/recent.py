@@ -21,7 +21,7 @@ class ComputedBatch(NamedTuple):
 
 
 class RecentBatches:
-    """The last computed batches, newest first, as many as are small together and have the same shapes."""
+    """The last computed batches, newest first. They have the same shapes, and their total size is limited."""
 
     def __init__(self) -> None:
         self._batches: deque[ComputedBatch] = deque(maxlen=_BATCHES_MAX)

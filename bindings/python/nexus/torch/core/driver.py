@@ -320,7 +320,7 @@ class JobDriver(Driver):
         raise NotImplementedError
 
     def agree_on_state(self, own: State) -> State:
-        """Returns the ``own`` of the rank with the first model. All processes of each rank call it once."""
+        """Returns the state that the rank with the first model gives. All processes of each rank call it once."""
 
         def agree_on_bytes(name: str, offer: bytes) -> bytes:
             values = torch.tensor(list(offer), dtype=torch.float32, device="cpu")

@@ -340,7 +340,7 @@ class FixedDriver(driver.JobDriver):
 
     @property
     def _earlier_steps(self) -> int:
-        """The steps before the trainer's own checkpoint with which this job has begun. The learner lacks them."""
+        """The steps in the trainer's checkpoint from which this job began. The learner does not count them."""
         lead = self._steps - self._learner.batches - self._learner.batches_since_exchange
         return lead if self._total_steps and lead > 1 and not self.saved else 0  # The present step makes a lead of 1.
 
