@@ -46,6 +46,15 @@ def test_a_rank_that_takes_over_within_a_step_computes_that_step_whole(turns, tu
     assert list_own(rota, 12, start=6) == expected
 
 
+@pytest.mark.parametrize(
+    ("lengths", "expected"),
+    [([2] * 3 + [3] * 6, [8]), ([2] + [3] * 9, []), ([2, 2, 3, 3, 2, 2] + [3] * 9, []), ([2] * 3 + [1] * 9, [])],
+)
+def test_only_steps_that_have_grown_for_good_change_the_turns(lengths, expected):
+    rota = Rota(2, 0, block=2)
+    assert [index for index, length in enumerate(lengths) if rota.note_step(length)] == expected
+
+
 class Script:
     """A model whose calls are counted, under a clock."""
 

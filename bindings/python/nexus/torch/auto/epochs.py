@@ -304,7 +304,11 @@ class ScriptEpochs(EpochIterator):
         rota, clock, position = self.rota, self.clock, self.position.batches_given
         most = loaders.divide_rounding_up(len(self.share), rota.turns) if self.share else sys.maxsize
         block = min(clock.block, most)
-        if not self.steps or block == rota.block or (rota.block and (rota.block > 1 or clock.updates != 2)):
+        if not self.steps:
+            return
+        is_within_epoch = position > clock.block and not self.is_in_last_batch
+        has_grown = is_within_epoch and rota.note_step(block)
+        if block == rota.block or (rota.block and not has_grown and (rota.block > 1 or clock.updates != 2)):
             return
         if rota.block or position != block:
             self.before_new_block()

@@ -3,7 +3,8 @@
     position  0 1 2 3 4 5 6 7 8 9        three turns, and a step after every two batches
     turn      0 0 1 1 2 2 0 0 1 1
 
-It all follows from the position, and not from the steps: a script may leave out a step on one rank.
+It all follows from the position, and not from the steps: a script may leave out a step on one rank. Only steps that
+have become longer for good, as in a warm-up of the batch size, change the turns.
 """
 
 from __future__ import annotations
@@ -12,6 +13,9 @@ import sys
 from dataclasses import dataclass
 
 from nexus.torch.core.state import Record
+
+#: A longer step counts when it has lasted for so many turns of each rank.
+_STEADY_ROUNDS = 3
 
 
 @dataclass
@@ -24,6 +28,9 @@ class Rota(Record):
         next_own: The first position of this rank that it has not computed.
         counted: The batches since ``origin`` that its learner has counted. All learners count those of turn 0.
         merged_at: The position of the last merge.
+        step: The batches of the last step.
+        equal_steps: How many steps in a row have had that length.
+        is_irregular: The lengths may depend on the data, so other ranks may see other ones.
     """
 
     turns: int = 1
@@ -33,6 +40,9 @@ class Rota(Record):
     next_own: int = 0
     counted: int = 0
     merged_at: int = 0
+    step: int = 0
+    equal_steps: int = 0
+    is_irregular: bool = False
 
     @property
     def _size(self) -> int:
@@ -86,13 +96,25 @@ class Rota(Record):
         """
         if self.next_own > position:
             return False
-        if not (is_in_step and length and self.turns > 1) or self.computed % self._size:
+        if not (is_in_step and length and self.turns > 1) or self.computed % self._size or self._has_longer_steps:
             return True
         has_room = length - position > self.count(length, self.turn) - self.computed
         return not has_room or position - self.next_own >= self._size - 1
 
     def advance(self) -> None:
         self.next_own = self.find(self.computed + 1)
+
+    @property
+    def _has_longer_steps(self) -> bool:
+        return not self.is_irregular and 0 < self.block < self.step
+
+    def note_step(self, length: int) -> bool:
+        """Counts a step within an epoch. Returns whether the turns must get its length."""
+        if length != self.step:
+            self.is_irregular |= length < self.step or self.equal_steps == 1
+            self.step, self.equal_steps = length, 0
+        self.equal_steps += 1
+        return self._has_longer_steps and self.equal_steps >= _STEADY_ROUNDS * self.turns
 
     def set_block(self, block: int, position: int) -> None:
         """Takes the length of the step that has ended at a position. The learner must have counted up to there."""
