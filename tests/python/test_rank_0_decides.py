@@ -14,6 +14,7 @@ from torch.utils.data import DataLoader, IterableDataset
 
 import nexus.torch
 from nexus.torch.auto.first_step import Place, find_place
+from nexus.torch.auto.lines_ahead import is_called_behind_loop
 from nexus.torch.auto.loop_end import LoopEnd
 
 FIXED, ELASTIC = {"min": 2}, {"min": 2, "max": 2, "elastic": True}
@@ -49,7 +50,7 @@ def test_only_the_end_of_a_loop_merges():
     end.before_look()
     assert merged == [4, 4], "before a test in the last iteration, and after its step"
     while count < 9:
-        count += 1
+        count = count + 1
         end.after_step()
         end.before_look()
     try:
@@ -60,6 +61,89 @@ def test_only_the_end_of_a_loop_merges():
     end.before_look()
     end.before_look()
     assert merged == [4, 4, 9]
+
+
+def count_in_while(step, look):
+    count = 0
+    while count < 9:
+        step(count)
+        count += 1
+        look(count)
+
+
+def break_after_the_last_test(step, look):
+    """As nanoGPT."""
+    count, limit = 0, 8
+    while True:
+        for _ in range(2):
+            look(count)
+        step(count)
+        count += 1
+        if count > limit:
+            break
+
+
+def break_from_epochs(step, look):
+    count, limit = 0, 9
+    for _epoch in range(100):
+        for index in iter(range(8)):
+            if index % 2:
+                step(count)
+                count += 1
+                if count % 3 == 0:
+                    look(count)
+            if limit and count >= limit:
+                break
+        if count >= limit:
+            break
+
+
+def limit_each_epoch(step, look):
+    for epoch in iter(range(3)):
+        count = 0
+        while count < 4:
+            step(count)
+            count += 1
+        while count < 4 * epoch:
+            step(count)
+            count += 1
+        look(count)
+
+
+@pytest.mark.parametrize(
+    ("script", "expected"),
+    [
+        (count_in_while, ["step 8"]),
+        (break_after_the_last_test, ["look 8", "step 8"]),
+        (break_from_epochs, ["step 8"]),
+        (limit_each_epoch, []),
+    ],
+)
+def test_a_loop_merges_when_its_counter_reaches_the_limit(script, expected):
+    end, calls, merged = LoopEnd(), [], []
+    end.watch(lambda: merged.append(calls[-1]), is_elastic=True)
+    script(
+        lambda count: calls.append(f"step {count}") or end.after_step(),
+        lambda count: calls.append(f"look {count}") or end.before_look(),
+    )
+    assert merged == expected
+
+
+def test_a_step_behind_the_loop_is_foreseen():
+    found = []
+
+    def update():
+        found.append(is_called_behind_loop())
+
+    for _ in range(1):
+        update()
+    if not found:
+        update()
+    for _ in range(1):
+        update()
+    for _ in range(1):
+        update()
+    assert found == [True, False, False]
 
 
 def test_the_steps_of_a_library_in_the_last_epoch_do_not_merge():

@@ -39,20 +39,22 @@ class RunningLoop(NamedTuple):
 
 
 @functools.cache
-def _parse(path: str) -> list[ast.FunctionDef | ast.For | ast.While]:
-    """Returns the functions and loops of a file, outer ones first. Without the source there are none."""
+def list_nodes(path: str) -> list[ast.stmt | ast.Module]:
+    """Returns the statements of a file, outer ones first. Without the source there are none."""
     try:
         nodes = ast.walk(ast.parse("".join(linecache.getlines(path))))
     except (SyntaxError, ValueError):
         return []
-    return [node for node in nodes if isinstance(node, (ast.FunctionDef, ast.For, ast.While))]
+    return [node for node in nodes if isinstance(node, (ast.stmt, ast.Module))]
 
 
 @functools.cache
 def _find_statements(path: str, line: int) -> list[ast.For | ast.While]:
     """Returns the loops around a line within its function, outermost first."""
     loops: list[ast.For | ast.While] = []
-    for node in _parse(path):
+    for node in list_nodes(path):
+        if not isinstance(node, (ast.FunctionDef, ast.For, ast.While)):
+            continue
         if node.lineno <= line <= (node.body[-1].end_lineno or 0):
             loops = [] if isinstance(node, ast.FunctionDef) else [*loops, node]
     return loops
@@ -77,11 +79,11 @@ def _compile(node: ast.expr) -> tuple[CodeType, list[ast.expr]]:
     return compile(ast.unparse(node), "<loop>", "eval"), [part.func for part in parts if isinstance(part, ast.Call)]
 
 
-def _evaluate(node: ast.expr, variables: dict[str, Any]) -> Any:
+def evaluate(node: ast.expr, variables: dict[str, Any]) -> Any:
     """Returns the value of an expression. Raises an error if it would call a function that may have effects."""
     code, calls = _compile(node)
     for call in calls:
-        function = _evaluate(call, variables)
+        function = evaluate(call, variables)
         if function not in _PURE_FUNCTIONS and getattr(function, "__qualname__", "") != "dict.get":
             raise ValueError(function)
     return eval(code, variables)  # noqa: S307 (the script has run it before)
@@ -101,7 +103,7 @@ def _read_loop(statement: ast.For, variables: dict[str, Any]) -> RunningLoop:
     """Evaluates a ``for`` statement, through ``enumerate``, ``zip`` and progress bars. May raise any error."""
     source: Any = statement.iter
     target: Any = statement.target
-    while isinstance(source, ast.Call) and (function := _evaluate(source.func, variables)) is not range:
+    while isinstance(source, ast.Call) and (function := evaluate(source.func, variables)) is not range:
         if function in (enumerate, zip):
             target = target.elts[1 if function is enumerate else 0]
             source = source.args[0]
@@ -111,7 +113,7 @@ def _read_loop(statement: ast.For, variables: dict[str, Any]) -> RunningLoop:
             source = _make_range(source)
         else:
             source = source.args[0]
-    items = _evaluate(source, variables)
+    items = evaluate(source, variables)
     if _is_progress_bar(type(items)):
         items = items.iterable
     is_readable = isinstance(items, range) and not _is_overwritten(statement, target.id)
@@ -123,11 +125,11 @@ def _read_counters(statement: ast.For | ast.While, variables: dict[str, Any]) ->
     for node in statement.body:
         if isinstance(node, ast.AugAssign) and isinstance(node.op, ast.Add) and getattr(node.value, "value", 0) == 1:
             with suppress(Exception):
-                if type(value := _evaluate(node.target, variables)) is int:
+                if type(value := evaluate(node.target, variables)) is int:
                     yield value
 
 
-def _list_frames() -> Iterator[tuple[FrameType, list[ast.For | ast.While]]]:
+def list_frames() -> Iterator[tuple[FrameType, list[ast.For | ast.While]]]:
     """Yields the script's frames that are in loops, and these loops, outermost first."""
     found = []
     frame: FrameType | None = sys._getframe()
@@ -144,16 +146,21 @@ def _list_frames() -> Iterator[tuple[FrameType, list[ast.For | ast.While]]]:
 
 def find_outermost_loop() -> ast.For | ast.While | None:
     """Returns the same object for each line of a loop. It evaluates nothing, so it is quick."""
-    return next((statements[0] for _, statements in _list_frames()), None)
+    return next((statements[0] for _, statements in list_frames()), None)
+
+
+def read_variables(frame: FrameType) -> dict[str, Any]:
+    local = frame.f_locals
+    variables = {**frame.f_globals, **local}
+    if sys.version_info < (3, 13) and frame.f_code.co_flags & inspect.CO_OPTIMIZED and frame.f_trace is None:
+        local.clear()  # The frame keeps this copy, which would keep the tensors of the last batch alive.
+    return variables
 
 
 def read_loops(with_counters: bool = False) -> Iterator[RunningLoop]:
     """Yields the script's running loops, outermost first."""
-    for frame, statements in _list_frames():
-        local = frame.f_locals
-        variables = {**frame.f_globals, **local}
-        if sys.version_info < (3, 13) and frame.f_code.co_flags & inspect.CO_OPTIMIZED and frame.f_trace is None:
-            local.clear()  # The frame keeps this copy, which would keep the tensors of the last batch alive.
+    for frame, statements in list_frames():
+        variables = read_variables(frame)
         for statement in statements:
             loop = RunningLoop(statement)
             if isinstance(statement, ast.For):
