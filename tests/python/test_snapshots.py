@@ -30,7 +30,7 @@ KEYS = {
     elastic_checkpoints.ElasticCheckpoint: "model, shapes, position, base, buffers, late, momentum, time, state, own, "
     "is changed, has momentum",
     epoch_record.EpochRecord: "number, progress, steps, rates, variables, data, order, given, ended, rank, refusal, named, has_more, unsaved, "
-    "fingerprint, thawed, claims, settings, batching, clock, rates ahead",
+    "fingerprint, thawed, claims, settings, batching, clock, rates ahead, backlog",
 }
 
 

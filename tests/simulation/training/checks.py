@@ -100,13 +100,22 @@ def _count_work(training, model):
 
 
 def _counts_lost_batches(training):
-    """Without leases, no rank repeats the batches of a lost rank or a lost push. They stay in the progress."""
+    """Without leases, the batches of a lost rank or a lost push stay in the progress."""
     return training.scenario.is_elastic and training.scenario.loop in ("steps", "stream")
 
 
 def _list_losses(training):
     """Returns the times at which batches may have been lost."""
     return [*(strike.began for strike in training.strikes), *training.rejections]
+
+
+def _may_lose_last_exchange(training):
+    """Without leases, the log does not count the batches that are lost in the exchange at the end of an epoch."""
+    scenario = training.scenario
+    ends = [step.time for step in training.steps if scenario.batches - 1 in step.samples]
+    firsts = [step.time for step in training.steps if 1 in step.samples]
+    windows = [(end - 1, min((first for first in firsts if first > end), default=math.inf)) for end in ends]
+    return any(start <= time <= stop for start, stop in windows for time in _list_losses(training))
 
 
 def check_progress(training):
@@ -205,7 +214,8 @@ def check_elastic_batches(training):
     may_idle = scenario.has_one_clock and any(machine.bytes_per_s for machine in scenario.machines)
     if not ((training.strikes or may_idle) if has_leases else _list_losses(training)):
         assert not missing, f"lost batches: {missing} without a fault"
-    elif has_leases:
+        assert has_leases or not any(_find_numbers(training, r"(\d+) were dropped")), "the log names dropped batches"
+    elif has_leases or not (scenario.counts_own_steps or _may_lose_last_exchange(training)):
         told = max(_find_numbers(training, r"(\d+) were dropped"), default=0)
         assert missing <= told * unit, f"lost batches: {missing} samples, and the log names {told} batches of {unit}"
     if has_leases and not training.strikes:

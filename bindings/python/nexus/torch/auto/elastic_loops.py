@@ -15,6 +15,7 @@ from nexus.torch.auto import frames
 from nexus.torch.auto.clock import Clock, ShortBatch
 from nexus.torch.auto.counts import find_counters, find_loop_counters
 from nexus.torch.auto.discovered_state import DiscoveredState
+from nexus.torch.auto.lines_ahead import is_called_behind_loop
 from nexus.torch.auto.replay import ReplayGuard
 from nexus.torch.auto.rewind import VoidTests
 from nexus.torch.auto.scopes import strip_scope
@@ -98,6 +99,7 @@ class ScriptLoop(ReplayLoop):
         self._skipped_epochs = 0  # By ``run.epochs``.
         self._has_made_all_steps = True
         self._steps_without_batch = 0
+        self._steps_behind_loop = False
         self._integers_at_start: Values = {}  # Of the iteration, while the script catches up.
         self._total = 0.0
 
@@ -233,6 +235,11 @@ class ScriptLoop(ReplayLoop):
         """Returns whether the step is still computed. A subclass joins the group's epoch at the first step."""
         raise NotImplementedError
 
+    @property
+    def _may_defer_end(self) -> bool:
+        """One process may test or save alone, and then cannot merge. So several wait only for a step that is sure."""
+        return replica.size == 1 or self._steps_behind_loop or self.clock.look_ahead > 0
+
     def _find_position(self) -> float:
         """Returns the place of the present step in the training, as ranks with other batches count it too."""
         return (self.clock.batches + self.clock.pending) / (self._length or 1)
@@ -271,6 +278,7 @@ class ScriptLoop(ReplayLoop):
             raise Refusal(CAPTURED_STEP_MESSAGE)
         driver.raise_postponed_error()
         driver.revision.complete_recording()
+        self._steps_behind_loop = self._steps_behind_loop or (replica.size > 1 and is_called_behind_loop())
         with copies.hide_writes():  # The rank may get its first model between the two backward passes of a GAN.
             is_computed = self._prepare_step(is_computed)
         if self.has_one_clock:
@@ -331,7 +339,6 @@ class ElasticLoaderLoop(ScriptLoop):
         self._is_in_for = False  # The last iterator has fed a plain ``for`` statement.
         self._on_step: Callable[[bool], None] | None = None  # Turns the present preview into an epoch.
         self._is_end_deferred = False  # The loop has ended with gradients, which a step behind it may use.
-        self._steps_behind_loop = False
         self._group_position = 0  # In the epoch that a late script has joined.
         replace_iteration(loader, self._iterate, self._length if self.has_one_clock else 0)
 
@@ -558,9 +565,8 @@ class ElasticLoaderLoop(ScriptLoop):
                             "gang.elastic each one is an epoch of the group: make a second loader for one of them"
                         )
             is_exhausted = True
-            # One process may test or save alone, and then cannot merge. So several wait only for a step that is sure.
-            may_defer = replica.size == 1 or self._steps_behind_loop or clock.look_ahead
-            if isinstance(epoch, ClockedEpoch) and epoch.has_open_work and may_defer and not driver.is_catching_up:
+            has_open_work = isinstance(epoch, ClockedEpoch) and epoch.has_open_work
+            if has_open_work and self._may_defer_end and not driver.is_catching_up:
                 self._arrive()
                 self._is_end_deferred = True
                 clock.skipper.on_look = self._end_deferred if replica.size == 1 else None

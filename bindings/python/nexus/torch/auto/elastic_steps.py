@@ -14,12 +14,14 @@ import torch
 from nexus.torch.auto import frames
 from nexus.torch.auto.counts import StepVariableCheck
 from nexus.torch.auto.elastic_loops import ScriptLoop
+from nexus.torch.auto.recent import SkippedBatches
 from nexus.torch.auto.seeds import StepSeeds
 from nexus.torch.auto.skipping import Turn
 from nexus.torch.auto.steps import STEPS_OUTSIDE_MAX, STEPS_OUTSIDE_MESSAGE, replace_iteration
 from nexus.torch.core.data import division, identify_batch
 from nexus.torch.core.rank import Refusal, activity, replica
 from nexus.torch.core.state import SavedClock, SavedVariables, generators
+from nexus.torch.elastic.backlog import Place
 from nexus.torch.elastic.driver import ElasticDriver
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.explicit import DiLoCo
@@ -62,7 +64,7 @@ class _ClaimingLoop(ScriptLoop):
             epochs.join()
         if driver.is_catching_up:
             self._void_tests.begin(is_at_start=not self.clock.steps)
-        if not (is_valid and epochs.take(0, batches)):
+        if not (is_valid and all(epochs.take(position, batches) for position in range(batches))):
             driver.counter.begin_batch(leases=None, void=True)
             return False
         self._arrive()
@@ -73,15 +75,15 @@ class _ClaimingLoop(ScriptLoop):
     def _is_past_rank_0(self) -> bool:
         return self._epochs.is_in_epoch
 
-    def _take(self, block: int) -> bool:
-        """Returns whether this rank computes the batch at the present position. A late script may arrive here."""
+    def _take(self, block: int) -> Place | None:
+        """Returns the batch that this rank computes at the present position, if any. A late script may arrive here."""
         epochs = self._epochs
         if epochs.target and self._position >= self._find_target_position(epochs.target):
             epochs.join()
-        is_own = epochs.take(self._position, block)
-        if is_own or self._position + 1 >= (epochs.end or sys.maxsize):
+        place = epochs.take(self._position, block)
+        if place or self._position + 1 >= (epochs.end or sys.maxsize):
             self._arrive()
-        return is_own
+        return place
 
 
 class StreamLoop(_ClaimingLoop):
@@ -94,6 +96,7 @@ class StreamLoop(_ClaimingLoop):
         self._is_iterating: object = False  # Otherwise it identifies the iteration.
         self._is_end_deferred = False
         self._seed = 0  # With which the stream was opened.
+        self._skipped = SkippedBatches()
         replace_iteration(loader, functools.partial(self._iterate, type(loader).__iter__))
 
     def skip_epochs(self, count: int) -> int | None:
@@ -109,6 +112,7 @@ class StreamLoop(_ClaimingLoop):
             self._has_begun = True
             return self._enter_epoch(self._position)
         self._steps_without_batch += not self._is_iterating
+        self._steps_behind_loop |= not self._is_iterating
         if self._steps_without_batch > STEPS_OUTSIDE_MAX * max(len(self._train_state.optimizers), 1):
             raise Refusal(STEPS_OUTSIDE_MESSAGE)
         return is_computed and not self._driver.is_catching_up and (self._epochs.is_in_epoch or not self._has_begun)
@@ -170,7 +174,12 @@ class StreamLoop(_ClaimingLoop):
     def _take_turns(self, batches: Iterator[Any]) -> Generator[Any, None, None]:
         driver, clock, epochs = self._driver, self.clock, self._epochs
         for batch in batches:
-            is_own = not epochs.is_in_epoch or self._take(clock.block)
+            present = Place(epochs.number, self._position)
+            place = self._take(clock.block) if epochs.is_in_epoch else present
+            is_own = place is not None
+            if place != present or not epochs.is_in_epoch:
+                self._skipped.keep(present, batch)
+            trained = self._skipped.find(place, batch) if place != present else batch
             if is_own and epochs.is_in_epoch:
                 driver.counter.begin_batch(leases=None)
             if epochs.is_in_epoch and not is_own and not epochs.target:
@@ -180,10 +189,10 @@ class StreamLoop(_ClaimingLoop):
                     return
             self._position += 1
             if self.has_one_clock:
-                yield clock.give(batch) if is_own else clock.repeat()
+                yield clock.give(trained) if is_own else clock.repeat()
                 clock.end_batch()
             elif is_own:
-                yield batch
+                yield trained
             if driver.counter.has_batch:
                 driver.end_batch()
 
@@ -219,8 +228,9 @@ class StreamLoop(_ClaimingLoop):
                     yield batch
             is_exhausted = True
             activity.end_steps()
-            if (clock.has_gradients or clock.unused_batches) and epochs.is_in_epoch and replica.size == 1:
-                self._is_end_deferred, clock.skipper.on_look = True, self._end_deferred
+            if (clock.has_gradients or clock.unused_batches) and epochs.is_in_epoch and self._may_defer_end:
+                self._is_end_deferred = True
+                clock.skipper.on_look = self._end_deferred if replica.size == 1 else None
         except GeneratorExit:
             if not is_finalizing() and self._is_iterating is iteration and frames.left_on_purpose():
                 self._end_iteration(is_exhausted=False)
@@ -344,11 +354,11 @@ class StepLoop(_ClaimingLoop):
         if clock.steps == 1 and epochs.target and epochs.target.clock:
             if not (frames.is_within_for() or self._replay.variables.has_iterator()):  # Its place is in its variables.
                 epochs.join()
-        is_own = self._take(block=1)
+        place = self._take(block=1)
         if self._position + 1 >= epochs.first_free_batch:
             self._arrive()
-        self._step_seeds.begin_step(clock.steps, is_own)
-        clock.begin_batch(Turn.OWN if is_own else Turn.SKIP)
+        self._step_seeds.begin_step(place.position if place else clock.steps, is_own=bool(place))
+        clock.begin_batch(Turn.OWN if place else Turn.SKIP)
 
     def finish(self) -> None:
         self.on_merge_requested()

@@ -18,6 +18,7 @@ from nexus.torch.core.state import (
     unpack,
 )
 from nexus.torch.core.state.snapshots import Settings
+from nexus.torch.elastic.backlog import Backlog
 from nexus.torch.elastic.units import Batching
 
 _BYTES_MAX = 64 << 10
@@ -56,6 +57,7 @@ class EpochRecord(Record):
         batching: The size of the writer's steps, and the unit in which ``progress`` counts.
         clock: Where the script had ``rates`` and ``variables``, if it makes the steps of all ranks.
         rates_ahead: The units of this epoch that ``rates`` have passed, if a trainer's checkpoint is from within it.
+        backlog: With ``claims``, the claimed batches that are not merged.
     """
 
     KEYS = {
@@ -89,6 +91,7 @@ class EpochRecord(Record):
     batching: Batching | None = None
     clock: SavedClock | None = None
     rates_ahead: int = 0
+    backlog: Backlog | None = None
 
     def is_past(self, epoch: int) -> bool:
         """Returns whether the writer of this record has finished the given epoch."""

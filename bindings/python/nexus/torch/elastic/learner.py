@@ -77,6 +77,15 @@ class ElasticLearnerOwner(Protocol):
         """Is called when the model has got the base of a new timeline."""
 
 
+class Claims(Protocol):
+    """What the coordinator does for leases, a loop without them does itself."""
+
+    def give_back(self) -> None:
+        """Frees the batches that this rank has not trained, because it stops."""
+
+    def count_dropped(self) -> int: ...
+
+
 class ElasticLearner:
     """Keeps the model of one rank in step with the group. The script may load weights until it enters a timeline."""
 
@@ -86,6 +95,7 @@ class ElasticLearner:
         self._counter = owner.counter
         self._stop_signal = owner.stop_signal
         self._stage = _Stage.TRAINING
+        self.claims: Claims | None = None
         overrides = options.make_overrides(group)
 
         # Other ranks may join at any time, so even a single rank treats its tensors as one of several.
@@ -317,6 +327,8 @@ class ElasticLearner:
         """Stops the rank in order: sends all it has learned, checkpoints if it leads, and exits after SIGTERM."""
         if self._stage is _Stage.TRAINING:
             self._stage = _Stage.DRAINED
+            if self.claims:
+                self.claims.give_back()
         if self.model.has_work_to_send:
             self.merge_all()
             log.info("rank %d stops, and has sent all that it has learned", self._group.rank)
@@ -389,7 +401,7 @@ class ElasticLearner:
             self._group.rank,
             self._counter.scale.to_units(self.model.trained_batches),
             status.repeated,
-            status.dropped,
+            status.dropped + (self.claims.count_dropped() if self.claims else 0),
         )
         self._stage = _Stage.FINISHED
         if self._must_exit:

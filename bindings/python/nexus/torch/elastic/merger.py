@@ -48,7 +48,10 @@ _OUTLIER_EXCESS_MAX = 4.0
 _FIRST_CYCLES = 8
 
 #: The attributes of a merger that all processes of a rank know. Only the leader has the merger itself.
-MIRRORED_ATTRIBUTES = ("timeline", "send_counts", "is_idle", "must_wait", "merged_frozen_names", "rounds_in_flight")
+MIRRORED_ATTRIBUTES = (
+    *("timeline", "send_counts", "is_idle", "must_wait", "merged_frozen_names", "rounds_in_flight"),
+    *("steps", "settled_steps", "rejected_steps"),
+)
 
 
 @dataclass
@@ -60,6 +63,7 @@ class _RoundInFlight:
     pushes: list[Push]  # of the fragment, and perhaps of buffers and unfrozen parameters
     has_data: bool  # otherwise its time says nothing about the link
     drops_batches: bool
+    sent_steps: int  # of the rank, before the round
     steps: int = 0  # since the round began
 
 
@@ -94,8 +98,10 @@ class Merger:
         self._link_watch = LinkWatch(group, codecs, read_measurements, warning.log)
         self._last_rounds = [0] * len(fragments.trained)  # by fragment
         self._closed_at = [time.monotonic()] * len(fragments.trained)  # the last closing round of each fragment
-        self._steps = 0
-        # For each fragment, the values of ``_steps`` at its last sends.
+        self.steps = 0
+        self._settled_steps = [0] * len(fragments.trained)  # by fragment
+        self.rejected_steps = 0  # the steps before the last push that the base lacks
+        # For each fragment, the values of ``steps`` at its last sends.
         self._steps_at_sends = [deque([0], maxlen=policy.RECENT_CYCLES + 1) for _ in fragments.trained]
         self.timeline = 0  # of the base, or 0 if there is none
         self.send_counts = [0] * len(fragments.trained)  # by fragment
@@ -128,13 +134,18 @@ class Merger:
         steps_ahead = _STEPS_AHEAD if len(self.send_counts) <= _IN_FLIGHT_MAX else 0
         return any(flight.round.waits and flight.steps >= steps_ahead for flight in self._in_flight)
 
+    @property
+    def settled_steps(self) -> int:
+        """The first steps, which each fragment has sent, and for which it has got an answer."""
+        return min(self._settled_steps)
+
     def count_step(self) -> None:
         """Counts a training step, also in each unfinished merge, which limits how far the rank may run ahead."""
-        self._steps += 1
+        self.steps += 1
         for flight in self._in_flight:
             flight.steps += 1
         # Without ``every``, each early step renews the measurements. The first exchange may come minutes later.
-        if self._steps > policy.WARM_UP_STEPS + 1 and not self._overrides.every:
+        if self.steps > policy.WARM_UP_STEPS + 1 and not self._overrides.every:
             self._link_watch.update()
 
     @property
@@ -144,7 +155,7 @@ class Merger:
     def make_plan(self, own: LinkClass, training: Measurements) -> Plan:
         """Plans the next cycle, and proposes its roles. It adds the model's size and its own times to the arguments."""
         self._costs.record_rate(self._group.link_rate)
-        step_seconds = policy.estimate_step(own.step_seconds, self._steps)
+        step_seconds = policy.estimate_step(own.step_seconds, self.steps)
         own = own._replace(
             speed=replica.size * own.step_size / step_seconds,
             exchange_seconds=self._costs.measure_exchange(len(self.send_counts)),
@@ -154,7 +165,7 @@ class Merger:
         elements = sum(len(lot.base) for lot in (self._fragments, *self._late.unfrozen_lots))
         links = self._coordinator.links()
         plan = self._costs.make_plan(links, own, replace(training, elements=elements))
-        is_measured = self._steps > policy.WARM_UP_STEPS
+        is_measured = self.steps > policy.WARM_UP_STEPS
         rates = propose_rates(plan, self._group.served_share)
         self._coordinator.propose_roles(own if is_measured else LinkClass(), *rates)
         if are_measured(links.classes):
@@ -200,7 +211,9 @@ class Merger:
             now = time.monotonic()
             rule = rule._replace(codec=self._costs.choose_closing_codec(links, now - self._closed_at[round.fragment]))
             self._closed_at[round.fragment] = now
-        self._in_flight.append(_RoundInFlight(round, rule, pushes, weight > 0, drops_change and batches > 0))
+        self._in_flight.append(
+            _RoundInFlight(round, rule, pushes, weight > 0, drops_change and batches > 0, self.steps)
+        )
         send_counts = list(self.send_counts)  # the replica's mirror holds the former list
         send_counts[round.fragment] += 1
         self.send_counts = send_counts
@@ -232,9 +245,9 @@ class Merger:
         The first rank that sends a change sets the rule. A cycle that is short for one rank is short for all.
         """
         steps_at_sends = self._steps_at_sends[round.fragment]
-        cycle_lengths = [later - earlier for earlier, later in pairwise([*steps_at_sends, self._steps])]
+        cycle_lengths = [later - earlier for earlier, later in pairwise([*steps_at_sends, self.steps])]
         *recent_lengths, current_length = cycle_lengths
-        steps_at_sends.append(self._steps)
+        steps_at_sends.append(self.steps)
         outer_lr, outer_momentum = policy.fit_to_cycle(
             self._overrides, round.learning_rate, round.momentum, current_length, recent_lengths
         )
@@ -266,6 +279,9 @@ class Merger:
         is_accepted = not flight.drops_batches and not any(result.rejected for result in results)
         is_late = any(result.late for result in results)
         self._coordinator.sent(flight.round, is_accepted, is_late)
+        self._settled_steps[flight.round.fragment] = flight.sent_steps
+        if not is_accepted:
+            self.rejected_steps = flight.sent_steps
 
     def wait_briefly(self) -> None:
         """Waits a moment for the upload of the first model, and for the oldest round in flight."""

@@ -14,6 +14,7 @@ from nexus.torch.core.data import DIFFERENT_DATA_MESSAGE
 from nexus.torch.core.data.duplicates import DuplicateBatchCheck
 from nexus.torch.core.rank import activity, replica
 from nexus.torch.core.state import SavedClock, SavedVariables
+from nexus.torch.elastic.backlog import Backlog, Place
 from nexus.torch.elastic.batches import UNKNOWN_ORDER
 from nexus.torch.elastic.claims import StreamClaims
 from nexus.torch.elastic.epoch_record import EpochRecord
@@ -36,6 +37,7 @@ class _Unleased:
         self._participant = member.learner.participant
         self._counter = member.counter
         self._timeline = 0  # of the first step
+        self._offered_pass = -1
 
     def _enter_timeline(self) -> bool:
         """Returns whether the model has changed."""
@@ -48,7 +50,11 @@ class _Unleased:
 
     def _offer_and_wait(self, record: EpochRecord) -> None:
         """Offers a record, and waits until it or that of another rank has won."""
-        number = self._participant.offer_pass(record.encode())
+        self._offered_pass = self._participant.offer_pass(record.encode())
+        self._wait_for_offer()
+
+    def _wait_for_offer(self) -> None:
+        number = self._offered_pass
         self._learner.wait_until(lambda _: self._participant.next_pass > number, "the coordinator has not taken a note")
         self._learner.require_timeline(self._timeline)
 
@@ -81,6 +87,7 @@ class SharedEpochs(_Unleased):
         self._merged_place = 0, 0  # the epoch and the position
         self._next_description_time = 0.0
         self._claims = StreamClaims(member, 0, self._write_record)
+        self._learner.claims = self
 
     @property
     def is_over(self) -> bool:
@@ -130,24 +137,35 @@ class SharedEpochs(_Unleased):
             self._participant.fail_all_ranks(f"{DIFFERENT_DATA_MESSAGE}. A stream needs one batch size on all ranks")
 
     @activity.exchanging
-    def take(self, position: int, block: int = 1) -> bool:
-        """Returns whether this rank computes a batch. It stays in touch with the group while it skips others."""
+    def take(self, position: int, block: int = 1) -> Place | None:
+        """Returns the batch that this rank computes at a position. It stays in touch with the group while it skips."""
         if self._member.is_catching_up:
-            return False
+            return None
         self._check_data()
         knew_of_closing = self._participant.is_between_passes
-        if not self._claims.claim(position, block):
+        place = self._claims.claim(position, block)
+        if not place:
             self._learner.serve_rounds()
             self._learner.require_timeline(self._timeline)
             self._check_data()
             self._counter.start_clock()
-            return False
+            return None
         self._learner.require_timeline(self._timeline)
         if record := self._participant.record:
             self._member.adopt_batching(self._batching, record)
         if knew_of_closing and self._participant.is_between_passes and not self.is_over:
             self._participant.offer_pass(self._participant.status.note)  # the training goes on after a closing cycle
-        return True
+        return place
+
+    def give_back(self) -> None:
+        if self.is_in_epoch and not self._member.is_catching_up:
+            self._wait_for_offer()  # The signal may have come during that wait.
+            self._claims.give_back()
+
+    def count_dropped(self) -> int:
+        backlog = self._participant.record.backlog if self._participant.record else None
+        end = Place(*max(self._merged_place, (self.number, 0)))
+        return len(backlog.list_lost(end)) * replica.size if backlog else 0
 
     def _make_record(self, position: int) -> EpochRecord:
         variables, clock = self._describe(position)
@@ -161,7 +179,9 @@ class SharedEpochs(_Unleased):
             batching=self._member.propose_batching(self._batching),
         )
 
-    def _write_record(self, taken: int, claims: dict[int, int], is_claim: bool, has_ended: bool = False) -> None:
+    def _write_record(
+        self, taken: int, claims: dict[int, int], backlog: Backlog, is_claim: bool, has_ended: bool = False
+    ) -> None:
         """Only a new claim has the script's state: elsewhere the script is at a place where none can continue.
 
         Long lists take a while to read. Then the former state stays, because a late script can skip on from its clock.
@@ -172,7 +192,7 @@ class SharedEpochs(_Unleased):
         if is_due or not record or record.number != self.number or (is_claim and not record.clock):
             record = self._make_record(claims.get(self._member.rank, 0))
             self._next_description_time = began + (time.monotonic() - began) / _DESCRIBING_SHARE
-        self._offer_and_wait(replace(record, batches_given=taken, claims=claims, has_ended=has_ended))
+        self._offer_and_wait(replace(record, batches_given=taken, claims=claims, backlog=backlog, has_ended=has_ended))
 
     @activity.exchanging
     def wait_for_others(self, position: int, goes_on: bool = False) -> None:
@@ -206,7 +226,7 @@ class SharedEpochs(_Unleased):
         self.wait_for_others(position)
         self.is_in_epoch = False
         while self._participant.refresh_status().timeline == self._timeline and not self.is_over:
-            self._write_record(position, {}, is_claim=False, has_ended=True)
+            self._write_record(position, {}, self._claims.close_backlog(position), is_claim=False, has_ended=True)
         learner.require_timeline(self._timeline)
         record = self._participant.record
         if self._member.is_catching_up and record:
