@@ -30,7 +30,7 @@ start_sshd() {
     mkdir -p /run/sshd "$work/ssh"
     ssh-keygen -q -N '' -t ed25519 -f "$work/ssh/key"
     printf '%s\n' "HostKey $work/ssh/key" "AuthorizedKeysFile $work/ssh/key.pub" "StrictModes no" "PidFile none" \
-        "$(step ssh ^GatewayPorts 2)" >"$work/ssh/server"
+        "$(recipe ssh 2)" >"$work/ssh/server"
     printf '%s\n' "IdentityFile $work/ssh/key" "StrictHostKeyChecking no" "UserKnownHostsFile /dev/null" \
         "BatchMode yes" >"$work/ssh/client"
     start_at server sshd "$(command -v sshd)" -D -e -f "$work/ssh/server"
