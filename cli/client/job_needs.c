@@ -168,10 +168,10 @@ static int add_named (needs_t *self, list_t list, const requirement_path_t *name
     return 0;
 }
 
-/*  Prints a note for a lock file beside a pyproject.toml. */
+/*  Prints a note for a lock file that no worker reads. */
 static void explain_locks (const char *project, arena_t *arena)
 {
-    static const char *const names[] = {"uv.lock", "poetry.lock", "pdm.lock"};
+    static const char *const names[] = {"poetry.lock", "pdm.lock"};
     for (size_t i = 0; i < sizeof (names) / sizeof (*names); i++) {
         const char *path = resolve (project, names[i], arena);
         struct stat status;
@@ -188,8 +188,12 @@ static int add_all_named (needs_t *self, list_t list, nexus_error_t *error)
     requirements_t found = {.has_dependencies = false};
     const char *path = find_here (self, list.name);
     int rc = read_requirements (path, self->arena, &found, error);
-    if (rc == 0 && has_ending (path, ".toml"))
+    if (rc == 0 && has_ending (path, ".toml")) {
+        struct stat status;
+        if (!stat (resolve (path, "uv.lock", self->arena), &status))
+            *array_add (&self->names) = resolve (list.name, "uv.lock", self->arena);
         explain_locks (path, self->arena);
+    }
     else if (rc == 0 && found.nexus_line)
         rc = nexus_error_set (error, NEXUS_INVALID,
                               "%s:%d: remove this line: each worker provides the package nexus",

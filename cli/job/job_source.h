@@ -42,7 +42,7 @@
     {"env", 0, "NAME=VALUE", .doc = "Set an environment variable. Repeat the option for several."}, \
     {"files", 'f', "PATH", .doc = "Send this file or folder with the job. Repeat the option for several."}, \
     {"image", 0, "NAME", .refuses_empty = true, .doc = "Run the ranks in this container image, such as pytorch/pytorch:2.9.1-cuda12.8-cudnn9-runtime. For a private registry, add --secret REGISTRY_LOGIN, whose value is USER:PASSWORD."}, \
-    {"requirements", 0, "FILE", .doc = "Install the Python packages of this requirements.txt, pyproject.toml or script with a block \"# /// script\" on each worker, in a virtual environment. The file travels with the job. Default: the block of the job's script, on workers that lack one of its packages."}, \
+    {"requirements", 0, "FILE", .doc = "Install the Python packages of this requirements.txt, pyproject.toml or script with a block \"# /// script\" on each worker, in a virtual environment. The file travels with the job. Default: the block of the job's script, on workers that lack what it names."}, \
     {"setup", 0, "COMMAND", .doc = "Run this command line once on each worker before the ranks start, for example a download."}, \
     {"setup-timeout", 0, "TIME", .max = 31536000, .is_time = true, .doc = "Let the job fail if its requirements and its setup command take longer on a worker; 0: never. Default: 24h, if it is also silent for an hour."}, \
     {"hang-timeout", 0, "TIME", .max = 31536000, .is_time = true, .doc = "Restart a rank that does nothing for so long while the others wait for it; 0: never. Default: 5m."}, \

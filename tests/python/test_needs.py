@@ -56,6 +56,7 @@ TRAVELS = {
         "r/a.txt",
         ["c.txt", "r/a.txt", "r/b.txt", "r/d e.txt"],
     ),
+    "lock": ({"p/pyproject.toml": "", "p/uv.lock": ""}, "p/pyproject.toml", ["p/pyproject.toml", "p/uv.lock"]),
     "ignored wheels": (
         {R: "--no-index --find-links wheels/\na", "wheels/a.whl": "", ".gitignore": "*.whl"},
         R,
@@ -239,7 +240,7 @@ NOTES = [
     ({R: "torch", "b.txt": ""}, "a.py", {"requirements": "b.txt"}, None),
     ({R: "torch"}, "a.py", {"setup": f"pip download -r {R}", "files": R}, None),
     ({R: "torch"}, "a.py", {"setup": f"pip download -r {R}"}, "requirements.txt is not sent with the job; if setup"),
-    ({"pyproject.toml": "", "uv.lock": ""}, "a.py", {"requirements": "pyproject.toml"}, "in uv.lock are not used"),
+    ({"pyproject.toml": "", "pdm.lock": ""}, "a.py", {"requirements": "pyproject.toml"}, "in pdm.lock are not used"),
     ({R: "-f /srv/wheels"}, "a.py", {"requirements": R}, "txt:1: /srv/wheels is not sent.*each worker must have it"),
 ]
 

@@ -64,6 +64,7 @@ def test_files_as_people_save_them(read, text):
         SAMPLE.replace("nexus_cluster==0.5", "a @ https://a\\n--index-url=x"),
         SAMPLE.replace('"nexus_cluster==0.5"', "1"),
         '# /// script\n# dependencies = "torch"\n# ///\n',
+        "# /// script\n# tool.uv = 1\n# ///\n",
     ],
 )
 def test_malformed_blocks(read, text):
@@ -83,8 +84,8 @@ def test_other_blocks_are_not_read(read):
 
 
 def test_the_last_closing_line_ends_it(read):
-    block = read('# /// script\n# [tool.x]\n# text = """\n# ///\n# """\n# ///')
-    assert block.tools == '[tool.x]\ntext = """\n///\n"""'
+    block = read('# /// script\n# [tool.uv]\n# text = """\n# ///\n# """\n# ///')
+    assert block.uv == {"text": "///\n"}
 
 
 @pytest.mark.parametrize(
@@ -101,7 +102,7 @@ def test_the_last_closing_line_ends_it(read):
     ],
 )
 def test_requires_python(versions, minors):
-    assert list(filter(script_block.Block([], script_block.parse_python(versions), "").allows, range(10, 14))) == minors
+    assert list(filter(script_block.Block([], script_block.parse_python(versions), {}).allows, range(10, 14))) == minors
 
 
 def test_the_client_sends_a_script_as_requirements_without_reading_it(tmp_path):
@@ -116,7 +117,7 @@ def test_the_client_sends_a_script_as_requirements_without_reading_it(tmp_path):
 def worker(tmp_path):
     """Runs the builder with a Python that has only the package old."""
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "python"], check=True)
-    wheel = tmp_path / write_wheel(tmp_path, "old", 1, {"old.py": ""})
+    wheel = tmp_path / write_wheel(tmp_path, "old", 1, {"old.py": ""}, ["more; extra == 'all'"])
     zipfile.ZipFile(wheel).extractall(next(tmp_path.glob("python/lib/*/site-packages")))
 
     def run(toml, action, *arguments, first_line="", path=""):
@@ -134,13 +135,16 @@ def worker(tmp_path):
     return run
 
 
-def test_only_a_package_that_is_missing_entirely_causes_a_build(worker, tmp_path):
+def test_only_a_block_that_the_worker_does_not_satisfy_causes_a_build(worker, tmp_path):
     def check(dependencies, program="python3", **more):
         return worker(f"dependencies = {dependencies}", "check", program, **more).returncode
 
     (tmp_path / "datasets").mkdir()
     (tmp_path / "beside.py").touch()
-    assert check(["OLD==9", "beside", "nexus", "pywin32; os_name == 'nt'"]) == 0
+    (next(tmp_path.glob("python/lib/*/site-packages")) / "old-9.dist-info").mkdir()  # a leftover
+    assert check(["OLD==1", "beside", "nexus", "pywin32; os_name == 'nt'"]) == 0
+    assert check(["OLD==9"]) == check(["old==9", "absent"]) == check(["old @ ./old.whl"]) == 12
+    assert (check(["old[all]"]), check(["old[other]"])) == (10, 0)
     assert check(["old", "datasets"]) == 10
     assert check(["pywin32; os_name == 'nt'"]) == 0
     assert check(["old", "torch; os_name == 'posix'"]) == 10
@@ -149,8 +153,12 @@ def test_only_a_package_that_is_missing_entirely_causes_a_build(worker, tmp_path
     assert check(["torch; os_name == 'posix'"]) == 10
     assert check(["torch"], "./train.py", first_line="#!/usr/bin/python3") == 10
     assert check(["torch"], "./train.py", first_line="#!/usr/bin/env -S uv run --python 3.12 --script") == 0
-    kept = worker('requires-python = ">=3.99"', "check", "python3")
-    assert kept.returncode == 0 and "for >=3.99" in kept.stdout
+    assert worker('requires-python = ">=3.99"', "check", "python3").returncode == 12
+    assert worker('dependencies = ["old"]\ntool.uv.resolution = "lowest"', "check", "python3").returncode == 12
+    lock = '[[package]]\nname = "old"\nversion = "{}"\nsource.registry = "x"\n'
+    for text, status in (lock.format(1), 0), (lock.format(2), 12), ("[[package]]", 12):
+        (tmp_path / "train.py.lock").write_text(text)
+        assert check(["old"]) == status
 
 
 def test_the_first_example_needs_no_index_where_pytorch_is_installed():
@@ -170,14 +178,3 @@ def test_the_build_takes_the_required_python(worker, tmp_path):
         f'requires-python = "==3.{minor}.*"', "build", tmp_path / "venv", "downloads", path=str(other.parent)
     )
     assert built.returncode == 0 and f"build {tmp_path}/script/requirements.txt named" in built.stdout, built.stdout
-
-
-def test_uv_gets_the_sources_of_the_block(worker, tmp_path):
-    uv = subprocess.run([ROOT / "tests/conda", "uv"], capture_output=True, text=True)
-    if uv.returncode:
-        pytest.skip("the machine has no uv")
-    wheel = tmp_path / write_wheel(tmp_path, "tool", 1, {"tool.py": ""})
-    toml = f'dependencies = ["tool"]\n[tool.uv.sources]\ntool = {{ path = "{wheel}" }}'
-    built = worker(toml, "build", tmp_path / "venv", "downloads", path=uv.stdout.strip() + "/bin")
-    assert built.returncode == 0, built.stdout
-    assert list(tmp_path.glob("venv/lib/*/site-packages/tool.py"))

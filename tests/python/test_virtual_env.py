@@ -38,10 +38,10 @@ def uv():
     return found.stdout.strip() + "/bin"
 
 
-def build(folder, python, requirements, wishes="", venv="venv", **variables):
-    (folder / "requirements.txt").write_text(requirements)
+def build(folder, python, requirements, wishes="", venv="venv", file="requirements.txt", **variables):
+    (folder / file).write_text(requirements)
     return subprocess.run(
-        [python, "-IBu", SCRIPT, "build", "requirements.txt", wishes, folder / venv, folder / "downloads"],
+        [python, "-IBu", SCRIPT, "build", file, wishes, folder / venv, folder / "downloads"],
         cwd=folder,
         env={
             "HOME": str(folder),
@@ -325,6 +325,133 @@ def test_a_list_in_another_encoding_is_refused(tmp_path, uv):
     assert "more.txt: this is not UTF-8 text" in built.stdout
 
 
+@pytest.mark.parametrize("installer", ["pip", "uv"])
+def test_a_leftover_folder_is_no_package(tmp_path, uv, mirror, installer):
+    python, packages = make_python(tmp_path / "python")
+    add_pip(packages)
+    (packages / "gone-1.dist-info").mkdir()
+    offer(mirror.folder / "usual", "tool", 1)
+    built = build(tmp_path, python, "tool\n", PATH=uv, NEXUS_INSTALLER=installer, **mirror.variables)
+    assert built.returncode == 0, built.stdout
+
+
+# ---- the versions that a script names ----
+
+
+def make_script(toml):
+    return "".join(f"# {line}\n" for line in ["/// script", *toml.splitlines(), "///"])
+
+
+@pytest.fixture
+def declared(tmp_path, uv, mirror):
+    """Builds job/train.py on a worker with tool 2 and torch 1+cpu. Returns the versions of both."""
+    python, packages = make_python(tmp_path / "python")
+    add_pip(packages)
+    for name, version in ("tool", 2), ("torch", "1+cpu"):
+        offer(tmp_path / "installed", name, version)
+        zipfile.ZipFile(next(tmp_path.glob(f"installed/{name}/*"))).extractall(packages)
+    for version in (1, 2, 3):
+        offer(mirror.folder / "usual", "tool", version)
+        offer(mirror.folder / "usual", "torch", version)
+    write_wheel(mirror.folder / "usual/user", "user", 1, {}, ["tool>=2"])
+    links = [
+        f'<a href="{wheel.name}" data-upload-time="202{wheel.name.split("-")[1]}-01-01T00:00:00Z">{wheel.name}</a>'
+        for wheel in mirror.folder.glob("usual/to*/*.whl")
+    ]
+    for name in ("tool", "torch"):
+        (mirror.folder / "usual" / name / "index.html").write_text("".join(x for x in links if name in x))
+    offer(mirror.folder / "own", "tool", "1.5")
+    offer(mirror.folder / "whl/cu126", "torch", "1+cu126")
+    offer(tmp_path / "job/wheels", "tool", "1.7")
+
+    def run(toml, file="job/train.py", **variables):
+        toml = toml.replace("URL", mirror.url)
+        text = make_script(toml) if file.endswith(".py") else toml
+        variables = {"PATH": f"{uv}:/usr/bin", "UV_NO_CONFIG": "0", **mirror.variables, **variables}
+        built = build(tmp_path, python, text, file=file, **variables)
+        if built.returncode:
+            return built.returncode, built.stdout
+        return find_version(tmp_path, "tool"), find_version(tmp_path, "torch")
+
+    return run
+
+
+BOTH = 'dependencies = ["tool", "torch"]\n[tool.uv]\n'
+
+
+@pytest.mark.parametrize(
+    ("toml", "tool", "torch"),
+    [
+        ('dependencies = ["tool==3", "torch"]', "3", "1+cpu"),
+        (BOTH + 'constraint-dependencies = ["tool<2"]', "1", "1+cpu"),
+        ('dependencies = ["user"]\ntool.uv.override-dependencies = ["tool==1"]', "1", "1+cpu"),
+        (BOTH + 'resolution = "lowest"', "1", "1+cpu"),
+        (BOTH + 'exclude-newer = "2021-06-01T00:00:00Z"', "1", "1+cpu"),
+        (BOTH + 'exclude-newer = "2022-06-01T00:00:00Z"', "2", "2"),
+        (BOTH + 'extra-index-url = ["URL/own"]', "1.5", "1+cpu"),
+        (BOTH + 'index-url = "URL/own"', "1.5", "1+cpu"),
+        (BOTH + '[[tool.uv.index]]\nurl = "URL/own"', "1.5", "1+cpu"),
+        (BOTH + 'index = [{ url = "URL/own" }]\nindex-strategy = "unsafe-best-match"', "3", "1+cpu"),
+        (BOTH + 'index = [{ url = "URL/whl/cu126" }]', "3", "1+cu126"),
+        (BOTH + 'index = [{ name = "a", url = "URL/own", explicit = true }]\nsources.tool.index = "a"', "1.5", "1+cpu"),
+        (BOTH + 'no-index = true\nfind-links = ["wheels/tool"]', "1.7", "1+cpu"),
+        (BOTH + 'sources.tool.path = "wheels/tool/tool-1.7-py3-none-any.whl"', "1.7", "1+cpu"),
+    ],
+)
+def test_the_block_decides_and_the_workers_pytorch_stays_if_it_may(declared, toml, tool, torch):
+    assert declared(toml) == (tool, torch)
+
+
+def test_pip_does_not_stand_in_for_the_settings_of_uv(declared):
+    status, said = declared(BOTH + 'extra-index-url = ["URL/own"]', PATH="/nowhere")
+    assert status == 69 and "[tool.uv] needs uv" in said
+
+
+@pytest.mark.parametrize(
+    ("file", "needs", "installer", "tool"),
+    [
+        ("train.py", "tool", "uv", "1"),
+        ("train.py", "tool", "pip", "1"),
+        ("train.py", "tool>2", "uv", "3"),
+        ("pyproject.toml", "tool", "uv", "1"),
+    ],
+)
+def test_a_lock_file_decides_the_versions(tmp_path, uv, mirror, declared, file, needs, installer, tool):
+    def describe(*names):
+        line = f"dependencies = {list(names)}"
+        return line if is_script else f'[project]\nname = "a"\nversion = "1"\n{line}'
+
+    is_script = file == "train.py"
+    old = describe("tool<2", "torch<2")
+    (tmp_path / "job" / file).write_text(make_script(old) if is_script else old)
+    words = [f"{uv}/uv", "lock", "--no-config", "-np", sys.executable, f"--default-index={mirror.url}/usual"]
+    subprocess.run([*words, *["--script", file] * is_script], cwd=tmp_path / "job", env={}, check=True)
+    assert declared(describe(needs, "torch"), f"job/{file}", NEXUS_INSTALLER=installer) == (tool, "1+cpu")
+
+
+def test_a_lock_file_decides_the_commit(tmp_path, uv, declared):
+    def commit(version):
+        offer(tmp_path / "git/wheels", "tool", version)
+        for words in ("init", "add .", "-c user.name=a -c user.email=a@b commit -m a"):
+            subprocess.run(["git", *words.split()], cwd=tmp_path / "git", env={}, check=True)
+
+    (tmp_path / "git").mkdir()
+    (tmp_path / "git/pyproject.toml").write_text(
+        'build-system = {requires = [], build-backend = "a", backend-path = ["."]}'
+    )
+    (tmp_path / "git/a.py").write_text(
+        "import glob, os, shutil\n"
+        "def build_wheel(to, *_): return os.path.basename(shutil.copy(max(glob.glob('wheels/*/*')), to))"
+    )
+    commit(5)
+    toml = f'dependencies = ["tool"]\ntool.uv.sources.tool.git = "file://{tmp_path}/git"'
+    (tmp_path / "job/train.py").write_text(make_script(toml))
+    words = [f"{uv}/uv", "lock", "--no-config", "--no-index", "-np", sys.executable, "--script", "job/train.py"]
+    subprocess.run(words, cwd=tmp_path, env={"PATH": "/usr/bin"}, check=True)
+    commit(6)
+    assert declared(toml) == ("5", "1+cpu")
+
+
 # ---- the build of PyTorch ----
 
 
@@ -353,6 +480,8 @@ def test_the_choices_follow_driver_and_card(driver, card, machine, choices):
         ("", "", "", "torch", {}, "2.14"),
         ("", "", "cpu", "torch", {"UV_TORCH_BACKEND": "none"}, "2.14"),
         ("", "", "cpu", "-f .\ntorch", {}, "2.14"),
+        ("", "", "cpu", BOTH + 'constraint-dependencies = ["tool<2"]', {}, "2.16+cpu"),
+        ("", "", "cpu", BOTH + 'find-links = ["."]', {}, "2.14"),
         ("ok", "580.1", "cpu cu126", "torch", {}, "2.14"),
         ("ok old", "580.1", "cpu cu126", "torch", {}, "2.14+cu126"),
         ("ok", "550.1", "cpu cu126", "torch", {}, "2.14+cu126"),
@@ -379,6 +508,9 @@ def test_pytorch_suits_the_worker(tmp_path, uv, mirror, gpus, driver, builds, li
             "LD_LIBRARY_PATH": os.environ["NEXUS_BUILD"] + "/tests/doubles",
             **variables,
         }
+    if lines.startswith(BOTH):
+        offer(mirror.folder / "usual", "tool", 1)
+        lines, variables = make_script(lines), {"file": "train.py", "UV_NO_CONFIG": "0"}
     built = build(tmp_path, python, lines, "gpus" * bool(gpus), PATH=uv, **mirror.variables, **variables)
     assert built.returncode == 0, built.stdout
     assert find_version(tmp_path, "torch") == version, built.stdout

@@ -26,17 +26,16 @@ PY
 }
 keeps_its_python() { says "old 1 tool False in $work/python\$"; }
 
-# A job that can run in the worker's Python stays there.
-write '"old==2", "nexus-cluster"'
+# A job stays in the worker's Python if that has the versions that it names.
+write '"old<2", "nexus-cluster"'
 run 0 train.py
-says "runs with what this worker has: old 1 for old==2"
 keeps_its_python
 has_entries 0 || fail "a job that needs nothing has got an environment"
 write '"tool'
 run 0 train.py
 says "warning: .* is malformed"
 keeps_its_python
-write '"old==2", "unknown"'
+write '"old", "unknown"'
 run 0 train.py --ranks 2 --cpu 0.1
 says "warning: the packages that train.py names are not installed"
 keeps_its_python
@@ -55,9 +54,24 @@ says 'is malformed: it has the key "dependancies"'
 # As requirements, the block is enforced.
 run 1 train.py --requirements train.py
 says "its requirements could not be installed"
+
+# A script never runs with another version than it names.
+write '"old==3"'
+run 1 train.py --setup "echo prepared"
+says "its requirements could not be installed"
 write '"old==2"'
-run 0 train.py --requirements train.py
+run 0 train.py
+says "asks for old==2 instead of 1"
 says "old 2 tool False"
+
+# A path begins in the script's folder, and a changed file causes a new build.
+mkdir sub
+printf '# /// script\n# dependencies = ["old"]\n# [tool.uv]\n# find-links = ["own"]\n# ///\nimport old\nold.main()\n' >sub/paths.py
+for version in 3 4; do
+    wheel sub/own old $version
+    run 0 sub/paths.py --files sub
+    says "old $version /"
+done
 
 # If a package is missing, the whole block is installed, and an edit outside it causes no new build.
 write '"old==2", "tool", "nexus"'

@@ -46,7 +46,7 @@ enum {
     ARG_SETUP
 };
 
-enum { PYTHON_ARGUMENTS = 5, PYTHON_LACKS_PACKAGES = 10, PYTHON_CANNOT_START = 11 };
+enum { PYTHON_ARGUMENTS = 5, PYTHON_LACKS_PACKAGES = 10, PYTHON_CANNOT_START, PYTHON_DIFFERS };
 
 #define NO_REQUIREMENTS "/dev/null"
 #define WISHES_VARIABLE "NEXUS_SETUP_WISHES"
@@ -403,7 +403,7 @@ static int run_steps (preparer_t *self, const char *work)
         /*  If the build opened the copy of a script, each edit of it would cause a new build. */
         const char *ending = strrchr (file, '.');
         if (work && ending && !strcasecmp (ending, ".py"))
-            file = arena_printf (&self->arena, "%s/%s", self->dir, file);
+            file = arena_printf (&self->arena, "%s/./%s", self->dir, file);
         const char *arguments[PYTHON_ARGUMENTS] = {
             "build", file, self->wishes, venv,
             arena_printf (&self->arena, "%s/" CACHE_DOWNLOADS, self->cache)};
@@ -544,9 +544,10 @@ static bool obtain_entry_for_script (preparer_t *self)
     const char *arguments[PYTHON_ARGUMENTS] = {"check", self->script, self->wishes,
                                                self->argv[ARG_PROGRAM]};
     const int found = self->script ? call_python (self, self->python.base, NULL, arguments) : 0;
-    if (found != PYTHON_LACKS_PACKAGES && found != PYTHON_CANNOT_START)
+    if (found < PYTHON_LACKS_PACKAGES || found > PYTHON_DIFFERS)
         return false;
-    const bool is_needed = found == PYTHON_CANNOT_START && !self->setup.count;
+    const bool is_needed =
+        found == PYTHON_DIFFERS || (found == PYTHON_CANNOT_START && !self->setup.count);
     char *none = self->argv[ARG_REQUIREMENTS], **variables = copy_variables (self);
     self->argv[ARG_REQUIREMENTS] = self->script;
     if (!obtain_entry (self) || is_needed ||

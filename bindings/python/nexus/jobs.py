@@ -131,7 +131,7 @@ class Job:
         job file, one for each core or GPU, at most 16, if one of its files trains with Nexus.
     requirements: A requirements.txt or pyproject.toml of this machine. It travels with the job, and so
         do the local files that it names. Each worker builds a virtual environment from it. It may also be a
-        script with a block ``# /// script``. None: that block of the job's script serves workers that lack a package.
+        script with a block ``# /// script``. None: that block of the job's script, where a worker needs it.
     setup: A command that each worker runs once before the ranks, written as ``command`` is.
     secrets: Names of the user's secrets. The ranks get each as an environment variable.
     image: A container image in which the ranks run. For a private registry, add the secret ``REGISTRY_LOGIN``,

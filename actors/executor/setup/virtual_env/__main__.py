@@ -1,12 +1,14 @@
 """Builds the virtual environment of a job. The preparer runs this folder with the worker's Python.
 
     check SCRIPT WISHES PROGRAM          exits with 10 if the packages that the script names must be installed,
-                                         and with 11 if it cannot even start without them
+                                         with 11 if it cannot even start without them,
+                                         and with 12 if it would run with other versions
     identify FILE WISHES SECRETS         prints a digest of all that decides the result
     build FILE WISHES VENV DOWNLOADS     builds it, empty for /dev/null; the current folder has the job's files
     relocate ENVIRONMENT                 makes its editable installs follow NEXUS_PROJECT_DIR
 
 FILE is a requirements.txt, a pyproject.toml, or a script with a block "# /// script".
+In ORIGINALS/./SCRIPT, the current folder is a copy of ORIGINALS.
 WISHES has some of these words:
 
     tracked    the preparer notices changes below the current folder by itself
@@ -51,7 +53,6 @@ sys.meta_path.insert(0, Embedded())
 from basics import OLDEST, WORKER_LACKS, fail, say
 from script_block import Block, explain_malformed, is_script, read_block
 
-LACKS_PACKAGES, CANNOT_START = 10, 11  # exit statuses of check
 OLDEST_FOR_NEXUS = (3, 10)
 THIS_PYTHON = f"{sys.executable} is Python {sys.version_info[0]}.{sys.version_info[1]}"
 
@@ -133,18 +134,17 @@ def find_block(file: Path) -> "Block | None":
 
 def main(action: str, path: str, wish_list: str = "", *rest: str) -> None:
     if action == "check":
-        from script_needs import cannot_start, lacks_packages
+        from script_needs import check
 
-        if not lacks_packages(Path(path), rest[0].endswith(".py")):
-            sys.exit(0)
-        sys.exit(CANNOT_START if cannot_start(Path(path)) else LACKS_PACKAGES)
+        sys.exit(check(Path(path), rest[0].endswith(".py")))
     wishes = wish_list.split()
     may_change = sys.version_info < OLDEST_FOR_NEXUS and "named" not in wishes and path != os.devnull
     if sys.version_info < OLDEST and not may_change:
         fail(f"{sys.executable} is older than Python 3.8", WORKER_LACKS)
     block = find_block(Path(path)) if action != "relocate" and sys.version_info >= OLDEST else None
     if block and action == "build":
-        path = str(block.write(Path(rest[0]).parent / "script"))
+        base = Path(path.split("/./", 1)[-1]).parent
+        path = str(block.write(Path(rest[0]).parent / "script", Path(path), base))
         if not block.allows(sys.version_info[1]):
             build_with_required_python(block, path, wishes, *rest)
     if action == "identify":

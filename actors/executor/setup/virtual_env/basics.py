@@ -4,8 +4,12 @@ import os
 import re
 import site
 import sys
+from contextlib import suppress
 from pathlib import Path
-from typing import Iterator, NoReturn
+from typing import TYPE_CHECKING, Any, Iterator, NoReturn
+
+if TYPE_CHECKING:
+    from importlib.metadata import Distribution
 
 WORKER_LACKS = 69  # exit status: another worker may succeed
 OLDEST = (3, 8)  # an older Python only fetches a newer one
@@ -33,9 +37,38 @@ def normalize(package: str) -> str:
     return re.sub(r"[-_.]+", "_", package).lower()
 
 
+def find_packages(folders: "list[str]") -> "dict[str, Distribution]":
+    """Returns them by their normalized names. A folder that an installer has left without metadata is no package."""
+    from importlib.metadata import Distribution
+
+    packages: "dict[str, Distribution]" = {}
+    for folder in folders:
+        with suppress(OSError):
+            for entry in os.listdir(folder):
+                found, info = re.fullmatch(r"([a-zA-Z0-9][\w.]*)(-.*)?\.(dist|egg)-info", entry), Path(folder, entry)
+                if found and any(os.path.isfile(info / name) for name in ("METADATA", "PKG-INFO", "")):
+                    packages.setdefault(normalize(found[1]), Distribution.at(info))
+    return packages
+
+
 def read_text(path: Path) -> str:
     """Reads a file that may have another encoding, such as a script with a coding line or a licence."""
     return path.read_bytes().decode("utf-8-sig", "replace")
+
+
+def read_toml(file: Path) -> "dict[str, Any]":
+    import tomllib
+
+    try:
+        return tomllib.loads(read_text(file))
+    except ValueError as error:
+        fail(f"{file} is not valid TOML: {error}")
+
+
+def find_lock(file: Path) -> "Path | None":
+    """Returns the lock file that uv has written for a script or a project."""
+    lock = file.with_name("uv.lock" if file.name == "pyproject.toml" else file.name + ".lock")
+    return lock if file.suffix.lower() in (".py", ".toml") and lock.is_file() else None
 
 
 def read_list(path: Path) -> str:

@@ -14,27 +14,20 @@ import shutil
 import sys
 import sysconfig
 import venv
-from importlib.metadata import Distribution, distributions
+from contextlib import suppress
+from importlib.metadata import Distribution
 from pathlib import Path
-from typing import Any
 
-from basics import fail, normalize, read_text, say, worker_folders
+from basics import fail, find_lock, find_packages, read_toml, say, worker_folders
 from installers import Installer, InstallerFailed, Uv, list_installers
+from locks import read_lock
+from script_block import Dependency, parse_dependency
 
 PROJECT = '__import__("os").environ.get("NEXUS_PROJECT_DIR", "/nonexistent")'
 OLDEST_FOR_LIBRARIES = (3, 11)
 
 
 # ---- the worker's Python ----
-
-
-def worker_packages() -> dict[str, Distribution]:
-    packages: dict[str, Distribution] = {}
-    for package in distributions(path=worker_folders()):
-        name = normalize(package.metadata["Name"] or "")
-        if re.fullmatch(r"[a-z0-9]\w*", name):
-            packages.setdefault(name, package)
-    return packages
 
 
 def top_level_names(package: Distribution) -> set[str]:
@@ -72,7 +65,7 @@ class Environment:
         self.folder = folder
         self.python = str(folder / "bin/python")
         self.packages = folder / "lib" / Path(sysconfig.get_path("stdlib")).name / "site-packages"
-        self.inherited = worker_packages()
+        self.inherited = find_packages(worker_folders())
         self.inherit(worker_folders())
 
     def inherit(self, folders: list[str]) -> None:
@@ -89,8 +82,7 @@ class Environment:
         hidden = set()
         for name in names:
             hidden |= top_level_names(self.inherited.pop(name))
-            for marker in list(self.packages.glob(f"{name}-*.dist-info/NEXUS_STUB")):
-                shutil.rmtree(marker.parent)
+            self.remove_stubs(name)
         views = {str(self.folder / "worker" / str(i)): folder for i, folder in enumerate(worker_folders())}
         for view, folder in views.items():
             os.makedirs(view)
@@ -122,8 +114,8 @@ class Environment:
         for file, text in files.items():
             (stub / file).write_text(text, "utf-8")
 
-    def remove_stubs(self) -> None:
-        for marker in list(self.packages.glob("*.dist-info/NEXUS_STUB")):
+    def remove_stubs(self, name: str = "*") -> None:
+        for marker in list(self.packages.glob(f"{name}-*.dist-info/NEXUS_STUB")):
             shutil.rmtree(marker.parent)
 
     def finish(self) -> None:
@@ -146,13 +138,32 @@ class Environment:
         script.chmod(0o755)
 
 
-def read_toml(file: Path) -> dict[str, Any]:
-    import tomllib
+def apply_lock(environment: Environment, installer: Installer, lock: Path, wanted: list[Dependency]) -> list[str]:
+    """Returns the options for it. As constraints, its versions install nothing that this worker does not need."""
+    versions, commits = read_lock(lock, [dependency.requirement for dependency in wanted])
+    say("the lock file decides the versions")
+    is_uv = isinstance(installer, Uv)
+    lines = [f"{name}=={version}" for name, version in versions.items()]
+    files = {
+        "locked.txt": lines if is_uv else [*lines, *(re.sub(r"\[.*?\]", "", x, count=1) for x in commits)],
+        "lock.txt": ["-c locked.txt"],  # as an option it would replace the worker's constraints
+        "commits.txt": commits,
+    }
+    for name, content in files.items():
+        (environment.folder / name).write_text("".join(f"{line}\n" for line in content), "utf-8")
+    overrides = ["--overrides", os.path.relpath(environment.folder / "commits.txt")]  # uv splits it at spaces
+    return ["-r", str(environment.folder / "lock.txt"), *(overrides if is_uv and commits else ())]
 
-    try:
-        return tomllib.loads(read_text(file))
-    except ValueError as error:
-        fail(f"{file} is not valid TOML: {error}")
+
+def keep_only_chosen(environment: Environment, uv: Uv, file: Path, wanted: list[Dependency]) -> None:
+    """uv keeps each installed version that fits. Where [tool.uv] chooses, only the one that it would take may count."""
+    chosen = uv.settings.find_chosen(environment.inherited, [dependency.name for dependency in wanted])
+    for name in chosen:
+        environment.remove_stubs(name)
+    for name, version in uv.plan(("-r", str(file))).items() if chosen else ():
+        package = environment.inherited.get(name)
+        if package and name in chosen and version in (package.version, (package.version or "").partition("+")[0]):
+            environment.add_stub(name, package)
 
 
 def install_project(environment: Environment, installer: Installer, file: Path) -> None:
@@ -170,12 +181,20 @@ def install_project(environment: Environment, installer: Installer, file: Path) 
     )
     if not project and not is_package:
         fail(f"{file} has neither [project] nor [build-system]: list project.dependencies in it")
-    if dependencies and isinstance(installer, Uv) and file.name == "pyproject.toml" and "uv" in tools:
-        installer.install("-r", str(file))  # with tool.uv.sources
+    wanted: list[Dependency] = []
+    for text in dependencies:
+        with suppress(ValueError):  # the installer explains it
+            wanted += filter(Dependency.applies, [parse_dependency(text)])
+    lock = find_lock(file)
+    options = apply_lock(environment, installer, lock, wanted) if lock else []
+    if dependencies and isinstance(installer, Uv) and installer.settings.table:
+        if not lock:
+            keep_only_chosen(environment, installer, file, wanted)
+        installer.install(*options, "-r", str(file))  # with tool.uv.sources
     elif dependencies:
-        installer.install("--", *dependencies)
+        installer.install(*options, "--", *dependencies)
     if is_package:
-        installer.install("-e", str(root))
+        installer.install(*options, "-e", str(root))
     else:
         (environment.packages / "_project.pth").write_text(f"{root}/src\n{root}\n", "utf-8")
 

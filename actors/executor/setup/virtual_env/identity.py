@@ -6,7 +6,7 @@ import re
 import sys
 from pathlib import Path
 
-from basics import is_list, named_paths, read_lists, worker_folders
+from basics import find_lock, is_list, named_paths, read_lists, read_text, worker_folders
 from torch_build import describe_driver
 
 # Variables that change what installers and compilers produce.
@@ -31,6 +31,9 @@ def identify(file: Path, wishes: "list[str]", secrets: "list[str]", block: "str 
     facts: "list[object]" = [sys.executable, sys.version]
     if str(file) != os.devnull:
         facts += [wishes, describe_driver()]
+    lock = find_lock(file)
+    if lock:
+        facts.append(read_text(lock))
     places = " ".join(os.environ.get(name, "") for name in ("PIP_FIND_LINKS", "UV_FIND_LINKS"))
     for current, text in texts.items():
         for path in named_paths(f"{text}\n{places}", current.parent):

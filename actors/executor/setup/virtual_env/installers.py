@@ -12,10 +12,11 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import torch_build
-from basics import WORKER_LACKS, fail, say
+from basics import WORKER_LACKS, fail, normalize, say
 from fetching import find_fetched_uv, find_installed_uv
 from indexes import Sources
 from progress import run_installer
+from uv_settings import Settings
 
 NO_BUILD_TOOLS = re.compile(r"subprocess to install build dependencies|resolve requirements from")
 # How uv and pip name the Python that a package needs, and how uv lists the tags of its wheels.
@@ -65,7 +66,7 @@ class Pip(Installer):
 class Uv(Installer):
     name = "uv"
 
-    def __init__(self, folder: Path, program: str, sources: Sources, has_gpus: bool) -> None:
+    def __init__(self, folder: Path, program: str, sources: Sources, settings: Settings, has_gpus: bool) -> None:
         super().__init__(folder, dict(sources.variables))
         self.command = [
             program,
@@ -76,27 +77,38 @@ class Uv(Installer):
             "--compile-bytecode",
             *sources.options,
         ]
-        self.has_gpus = has_gpus
+        self.has_gpus, self.settings = has_gpus, settings
         self.may_choose = not (
-            sources.is_offline or "UV_TORCH_BACKEND" in self.variables or torch_build.OWN_CHOICE.search(sources.text)
+            sources.is_offline
+            or "UV_TORCH_BACKEND" in self.variables
+            or settings.chooses_torch
+            or torch_build.OWN_CHOICE.search(sources.text)
         )
+        if settings.table:
+            self.command += ["--project", str(settings.folder)]
+        # Variables would overrule the settings. With pip's strategy, a public package could replace a private one.
+        if (settings.indexes or "index-strategy" in settings.table) and "UV_INDEX_STRATEGY" not in os.environ:
+            del self.variables["UV_INDEX_STRATEGY"]
+        for name in ("UV_INDEX_URL", "UV_DEFAULT_INDEX") if settings.has_default_index else ():
+            self.variables.pop(name, None)
         if self.variables.get("UV_TORCH_BACKEND") in ("", "none"):
             del self.variables["UV_TORCH_BACKEND"]
-        if self.variables.get("UV_TORCH_BACKEND") == "auto" or torch_build.OWN_AUTO.search(sources.text):
+        if self.variables.get("UV_TORCH_BACKEND") == "auto" or settings.backend == "auto":
             self.command += self.list_options_for_auto()
 
     def list_options_for_auto(self) -> list[str]:
         """auto is a list of indexes that ends with cpu. That one has the highest version, so the order must decide."""
-        return ["--index-strategy=unsafe-first-match"] * (self.variables["UV_INDEX_STRATEGY"] == "unsafe-best-match")
+        is_best = self.variables.get("UV_INDEX_STRATEGY") == "unsafe-best-match"
+        return ["--index-strategy=unsafe-first-match"] * is_best
 
     def install(self, *arguments: str) -> None:
-        if self.may_choose and self.plan_torch(arguments):
+        if self.may_choose and "torch" in self.plan(arguments):
             self.may_choose = False
             self.choose_torch(arguments)
         super().install(*arguments)
 
-    def plan_torch(self, arguments: tuple[str, ...], **variables: str) -> str | None:
-        """Returns the version of PyTorch that these arguments would install."""
+    def plan(self, arguments: tuple[str, ...], **variables: str) -> dict[str, str]:
+        """Returns the versions that these arguments would install."""
         plan = subprocess.run(
             [*self.command, "--dry-run", *arguments],
             env={**self.variables, **variables},
@@ -104,8 +116,8 @@ class Uv(Installer):
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
         )
-        found = re.search(rb"^ \+ torch==(\S+)", plan.stdout, re.MULTILINE)
-        return found[1].decode() if found and not plan.returncode else None
+        found = re.findall(r"^ \+ (\S+)==(\S+)", plan.stdout.decode("utf-8", "replace"), re.MULTILINE)
+        return {normalize(name): version for name, version in found if not plan.returncode}
 
     def choose_torch(self, arguments: tuple[str, ...]) -> None:
         worker, choices = torch_build.choose(self.has_gpus)
@@ -118,7 +130,7 @@ class Uv(Installer):
                 # As an option it would replace the worker's constraints.
                 named = self.variables.get("UV_CONSTRAINT", "").split()
                 options = [f"--constraint={path}" for path in (*named, self.folder / "torch.txt")]
-            version = self.plan_torch((*options, *arguments), UV_HTTP_RETRIES="1")
+            version = self.plan((*options, *arguments), UV_HTTP_RETRIES="1").get("torch")
             if version and (choice == "cpu" or not version.endswith("+cpu")):  # the last resort of auto
                 say(f"choosing PyTorch {version} for {worker}")
                 self.command += options
@@ -153,13 +165,17 @@ def list_installers(
     file: Path, wishes: list[str], folder: Path, downloads: Path, inherited: Container[str]
 ) -> list[Installer]:
     """Returns those to try. What pip can install must not fail because Nexus has fetched uv by itself."""
-    sources = Sources(file)
+    sources, settings = Sources(file), Settings(file)
     wants_pip = os.environ.get("NEXUS_INSTALLER") == "pip"
     installed = None if wants_pip else find_installed_uv()
     uv = installed or (None if wants_pip else find_fetched_uv(sources, downloads))
-    installers: list[Installer] = [Uv(folder, uv, sources, "gpus" in wishes)] if uv else []
+    installers: list[Installer] = [Uv(folder, uv, sources, settings, "gpus" in wishes)] if uv else []
     if not installed and ("pip" in inherited or add_pip(str(folder / "bin/python"), uv, inherited)):
         installers.append(Pip(folder))
+    if settings.needs_uv and not wants_pip:  # pip would install other packages
+        if not uv:
+            fail("[tool.uv] needs uv, which cannot be had: install it on the worker", WORKER_LACKS)
+        return installers[:1]
     if not installers and "image" in wishes:
         fail(
             f"{sys.executable} of the job's image has no pip, and uv cannot be had: add one of them to the image",

@@ -3,12 +3,12 @@
 The libraries are imported late: they need Python 3.8, and most scripts have no block.
 """
 
-import json
 import re
+from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from basics import normalize, read_text
+from basics import find_lock, normalize, read_text
 
 if TYPE_CHECKING:
     from packaging.requirements import Requirement
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 OPENING, CLOSING = "# /// script", "# ///"
 PROVIDED = ("nexus", "nexus_cluster")  # by each worker
 PLACE = re.compile(r"^([^;@]*)@\s*\S*[^\s;]")
-TABLE = re.compile(r"^\s*\[+\s*tool\b", re.MULTILINE)
 PATCH_RELEASES = 50  # of one Python; more than any has had
 
 
@@ -26,28 +25,37 @@ class Dependency(NamedTuple):
     name: str  # normalized
     requirement: "Requirement"
 
+    def applies(self) -> bool:
+        with suppress(ValueError):  # the marker compares what is no version
+            return not self.requirement.marker or self.requirement.marker.evaluate()
+        return True
+
 
 class Block(NamedTuple):
     dependencies: "list[Dependency]"
     python: "SpecifierSet"  # requires-python
-    tools: str  # the TOML of the tables [tool.*]
+    uv: "dict[str, Any]"  # [tool.uv]
 
     def allows(self, minor: int) -> bool:
         """Returns whether requires-python admits some release of Python 3.MINOR."""
         return any(f"3.{minor}.{patch}" in self.python for patch in range(PATCH_RELEASES))
 
     def describe(self) -> str:
-        return "\n".join([*(dependency.text for dependency in self.dependencies), str(self.python), self.tools])
+        return "\n".join([*(dependency.text for dependency in self.dependencies), str(self.python), str(self.uv)])
 
-    def write(self, folder: Path) -> Path:
-        """Returns a file for the installers. Only a pyproject.toml can carry the indexes and sources of uv."""
-        texts = [dependency.text for dependency in self.dependencies]
+    def write(self, folder: Path, script: Path, base: Path) -> Path:
+        """Returns a file for the installers. base: the folder where relative paths begin."""
+        from uv_settings import anchor_paths, format_toml
+
+        texts, lock = [dependency.text for dependency in self.dependencies], find_lock(script)
         file, text = folder / "requirements.txt", "".join(f"{text}\n" for text in texts)
-        if "tool.uv" in self.tools:
-            file = folder / "pyproject.toml"
-            listed = json.dumps(texts, ensure_ascii=False)
-            text = f'[project]\nname = "script"\nversion = "0"\ndependencies = {listed}\n{self.tools}\n'
         folder.mkdir(exist_ok=True)
+        if self.uv or lock:  # only a project can have them
+            project = {"name": "script", "version": "0", "dependencies": texts}
+            file = folder / "pyproject.toml"
+            text = f"project = {format_toml(project)}\ntool.uv = {format_toml(anchor_paths(self.uv, base))}\n"
+        if lock:
+            (folder / "uv.lock").write_bytes(lock.read_bytes())
         file.write_text(text, "utf-8")
         return file
 
@@ -108,8 +116,11 @@ def read_block(file: Path) -> "Block | None":
     if not isinstance(listed, list) or not isinstance(python, str):
         raise ValueError("dependencies must be a list, and requires-python a text")
     dependencies = [x for x in map(parse_dependency, listed) if x.name not in PROVIDED]
-    table = TABLE.search(toml)
-    return Block(dependencies, parse_python(python), toml[table.start() :].strip() if table else "")
+    tools = document.get("tool", {})
+    uv = tools.get("uv", {}) if isinstance(tools, dict) else None
+    if not isinstance(uv, dict):
+        raise ValueError("tool.uv must be a table")
+    return Block(dependencies, parse_python(python), uv)
 
 
 def explain_malformed(file: Path, error: ValueError) -> str:

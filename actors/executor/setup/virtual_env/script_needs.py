@@ -1,6 +1,6 @@
 """Decides whether a job without requirements gets the packages that its script names.
 
-It gets them only if the worker's Python lacks one entirely. So a job that can run there keeps that Python.
+It gets them unless the worker's Python has all that the block asks for.
 """
 
 import ast
@@ -10,21 +10,15 @@ from contextlib import suppress
 from importlib.machinery import PathFinder
 from importlib.util import find_spec
 from pathlib import Path
+from typing import TYPE_CHECKING, Iterator
 
-from basics import OLDEST, normalize, read_text, say, worker_folders
-from script_block import Block, Dependency, explain_malformed, is_script, read_block
+from basics import OLDEST, find_lock, find_packages, read_text, say, worker_folders
+from script_block import Block, Dependency, explain_malformed, is_script, parse_dependency, read_block
 
+if TYPE_CHECKING:
+    from importlib.metadata import Distribution
 
-def list_versions(folders: "list[str]") -> "dict[str, str]":
-    """Reads only the names of the metadata, which is quick and works with each Python."""
-    versions: "dict[str, str]" = {}
-    for folder in folders:
-        with suppress(OSError):
-            for entry in os.listdir(folder):
-                if entry.endswith((".dist-info", ".egg-info", ".egg", ".egg-link")):
-                    name, version, *_ = [*entry.rpartition(".")[0].split("-"), ""]
-                    versions.setdefault(normalize(name), version)
-    return versions
+SATISFIED, LACKS_PACKAGES, CANNOT_START, DIFFERS = 0, 10, 11, 12  # exit statuses of check
 
 
 def list_folders(script: Path) -> "list[str]":
@@ -58,22 +52,17 @@ def cannot_start(script: Path) -> bool:
     return False
 
 
-def find_installed(block: Block, script: Path) -> "dict[str, str]":
-    """Returns the versions that the script would find. That of a module without metadata is empty."""
-    folders = list_folders(script)
-    versions = list_versions(folders)
-    for dependency in block.dependencies:
-        module = PathFinder.find_spec(dependency.name, folders)
-        if module and module.has_location:  # not a mere folder, such as "datasets"
-            versions.setdefault(dependency.name, "")
-    return versions
-
-
-def applies(dependency: Dependency) -> bool:
-    marker = dependency.requirement.marker
-    with suppress(ValueError):  # the marker compares what is no version
-        return not marker or marker.evaluate()
-    return True
+def add_extras(needed: "list[Dependency]", packages: "dict[str, Distribution]") -> None:
+    """Appends what the extras of the installed packages need."""
+    for dependency in needed:
+        package, extras = packages.get(dependency.name), dependency.requirement.extras
+        for text in (package.requires or ()) if package and extras else ():
+            with suppress(ValueError):
+                more = parse_dependency(text)
+                marker = more.requirement.marker
+                is_new = marker and "extra" in str(marker) and all(more.text != known.text for known in needed)
+                if marker and is_new and any(marker.evaluate({"extra": extra}) for extra in extras):
+                    needed.append(more)
 
 
 def may_differ(dependency: Dependency, version: str) -> bool:
@@ -85,44 +74,62 @@ def may_differ(dependency: Dependency, version: str) -> bool:
     return True
 
 
+def list_locked(lock: Path, needed: "list[Dependency]") -> "Iterator[Dependency]":
+    from locks import read_lock
+
+    versions, commits = read_lock(lock, [dependency.requirement for dependency in needed])
+    return map(parse_dependency, [*(f"{name}=={version}" for name, version in versions.items()), *commits])
+
+
+def compare(block: Block, script: Path) -> "tuple[list[str], list[str]]":
+    """Returns the packages that this Python lacks, and what else it would do otherwise than the block says."""
+    folders, lock = list_folders(script), find_lock(script)
+    packages = find_packages(folders)
+    needed = list(filter(Dependency.applies, block.dependencies))
+    locked = [x for x in list_locked(lock, needed) if x.name in packages] if lock else []
+    add_extras(needed, packages)
+    missing, others = [], []
+    for dependency in (*needed, *locked):
+        package, module = packages.get(dependency.name), PathFinder.find_spec(dependency.name, folders)
+        version = (package and package.version) or ""
+        if not package and not (module and module.has_location):  # not a mere folder, such as "datasets"
+            missing.append(dependency.name)
+        elif may_differ(dependency, version):
+            others.append(f"{dependency.text} instead of {version or 'an unknown version'}")
+    if not block.allows(sys.version_info[1]):
+        others.append(f"Python {block.python} instead of 3.{sys.version_info[1]}")
+    if block.uv and needed:
+        others.append("[tool.uv]")
+    return missing, others
+
+
 def runs_with_python(script: Path) -> bool:
     """A script that begins with "#!/usr/bin/env -S uv run" installs its packages itself."""
     return "python" in read_text(script).partition("\n")[0].partition(" run")[0]
 
 
-def lacks_packages(script: Path, is_program: bool) -> bool:
+def check(script: Path, is_program: bool) -> int:
     """Says what it has found. is_program: the job's command names no Python before the script."""
     try:
         if is_program and not runs_with_python(script):
-            return False
-        if sys.version_info < OLDEST:
-            return is_script(script)  # the build fetches a Python that can read the block
-        block = read_block(script)
+            return SATISFIED
+        if sys.version_info < OLDEST and is_script(script):  # the build fetches a Python that can read the block
+            return CANNOT_START if cannot_start(script) else LACKS_PACKAGES
+        block = read_block(script) if sys.version_info >= OLDEST else None
     except OSError:
-        return False  # the rank's Python will say it, unless the setup command writes the script
+        return SATISFIED  # the rank's Python will say it, unless the setup command writes the script
     except ValueError as error:
         if cannot_start(script):
-            return True  # the build fails with this error
+            return CANNOT_START  # the build fails with this error
         say(f"warning: {explain_malformed(script, error)}; it is ignored")
-        return False
-    if not block:
-        return False
-    installed = find_installed(block, script)
-    needed = list(filter(applies, block.dependencies))
-    missing = [dependency.name for dependency in needed if dependency.name not in installed]
+        return SATISFIED
+    try:
+        missing, others = compare(block, script) if block else ([], [])
+    except SystemExit:  # the lock file is malformed, and the build fails with that error
+        return DIFFERS
     if missing:
         say(f"{script} names packages that {sys.executable} lacks: {', '.join(missing)}")
-        return True
-    others = [
-        f"{dependency.name} {installed[dependency.name] or 'of an unknown version'} for {dependency.text}"
-        for dependency in needed
-        if may_differ(dependency, installed[dependency.name])
-    ]
-    if not block.allows(sys.version_info[1]):
-        others.append(f"Python 3.{sys.version_info[1]} for {block.python}")
     if others:
-        say(
-            f"{script} runs with what this worker has: {', '.join(others)}. "
-            f"To enforce the script's versions, add --requirements {script}"
-        )
-    return False
+        say(f"{script} gets an environment, because it asks for {', '.join(others)}")
+        return DIFFERS
+    return SATISFIED if not missing else CANNOT_START if cannot_start(script) else LACKS_PACKAGES

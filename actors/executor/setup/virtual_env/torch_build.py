@@ -13,9 +13,8 @@ CUDA_13_DRIVER, CUDA_12_DRIVER = 580, 525
 TURING, VOLTA = (7, 5), (7, 0)
 # Words of a requirements file with which its author has chosen a build or exact files.
 OWN_CHOICE = re.compile(
-    r"^\s*(-i|-f|--(extra-)?index-url|--find-links)|--hash|\+(cu\d|cpu|rocm|xpu)|tool\.uv|lock-version", re.MULTILINE
+    r"^\s*(-i|-f|--(extra-)?index-url|--find-links)|--hash|\+(cu\d|cpu|rocm|xpu)|lock-version", re.MULTILINE
 )
-OWN_AUTO = re.compile(r"^\s*torch-backend\s*=\s*[\"']auto", re.MULTILINE)  # in a pyproject.toml
 
 
 def describe_driver() -> str:

@@ -46,8 +46,8 @@ def _resolve(file: str, named: Named) -> str:
 
 
 def _explain_locks(project: Path) -> None:
-    """Warns of a lock file beside a pyproject.toml."""
-    for path in map(project.with_name, ("uv.lock", "poetry.lock", "pdm.lock")):
+    """Warns of a lock file that no worker reads."""
+    for path in map(project.with_name, ("poetry.lock", "pdm.lock")):
         if os.path.exists(path):
             logger.warning("the versions in %s are not used; to get them, export it to a requirements.txt", path)
 
@@ -64,6 +64,8 @@ def find_requirements(base: Path, name: str) -> list[str]:
     for file in lists:
         content = _read(base / file)
         if file.lower().endswith(".toml"):
+            lock = posixpath.join(posixpath.dirname(file), "uv.lock")
+            names += [lock] * os.path.exists(base / lock)
             _explain_locks(base / file)
         elif content.nexus_line:
             raise Invalid(
