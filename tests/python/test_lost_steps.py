@@ -192,3 +192,30 @@ def save_in_for(run, table, optimizer, loader):
 def test_a_save_in_the_last_iteration_has_all_steps(cluster, tmp_path, form, gang):
     printed = cluster.run(save_in_last_iteration, str(tmp_path), form, gang=gang)
     assert len(finals(printed)) == 1 and finals(printed).pop().endswith(" []"), printed
+
+
+class Samples(IterableDataset):
+    def __iter__(self):
+        return iter(range(203))
+
+
+def count_samples(folder):
+    table, optimizer = make_table(203)
+    loader = DataLoader(Samples(), 4)
+    meet(folder)
+    run = nexus.torch.diloco(table, optimizer, loader)
+    counts = []
+    for _ in range(3):
+        counts.append(0)
+        for rows in loader:
+            add_gradients(run, table, rows)
+            update(optimizer)
+            counts[-1] += len(rows)
+    show(table, counts, list_untrained(table))
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("gang", [ELASTIC, FIXED], ids=["elastic", "fixed"])
+def test_each_rank_gets_the_short_last_batch_of_a_stream(cluster, tmp_path, gang):
+    (final,) = finals(cluster.run(count_samples, str(tmp_path), gang=gang))
+    assert final.endswith("[203, 203, 203] []")

@@ -92,6 +92,33 @@ class ShortBatch:
         return map_tensors(torch.clone, self._load()) if self.is_due and self.matches(self._load()) else None
 
 
+class ShortStreamBatch:
+    """The same for a stream, of which each rank reads all batches."""
+
+    def __init__(self, loader: Any):
+        self._size = getattr(loaders.base_loader(loader), "batch_size", None) if replica.size == 1 else None
+        self._was_whole = False
+        self._batch: Any = None
+        self.is_due = False
+
+    def see(self, batch: Any) -> bool:
+        """Returns whether the next batch of the stream is short."""
+        tensors = list_tensors(batch) if self._size else []
+        samples = len(tensors[0]) if tensors and tensors[0].dim() else 0
+        self._batch = batch if self._was_whole and 0 < samples < (self._size or 0) else None
+        self._was_whole = samples == self._size
+        return self._batch is not None
+
+    def matches(self, batch: Any) -> bool:
+        return self._batch is not None and batch is self._batch
+
+    def begin_epoch(self) -> None:
+        self._batch = None
+
+    def repeat(self) -> Any:
+        return self._batch
+
+
 class Clock:
     """Counts the script's steps and batches, and knows whose turn the present one is.
 
@@ -114,7 +141,7 @@ class Clock:
         self.steps = self.batches = self.updates = self.pending = self.look_ahead = 0
         self.block = 1
         self.first_place: bytes | None = None
-        self.short_batch: ShortBatch | None = None
+        self.short_batch: ShortBatch | ShortStreamBatch | None = None
         self._last_batch = _LastBatch()
         self._recent = RecentBatches() if has_long_gaps else None
         self._is_batch_new = False  # The last batch is not among the recent ones yet.

@@ -31,7 +31,7 @@ from nexus.torch.auto.steps import (
 from nexus.torch.auto.variables import Values, find_model_copies
 from nexus.torch.core.exchange import copies
 from nexus.torch.core.model import shards
-from nexus.torch.core.rank import Refusal, log, replica, task_path
+from nexus.torch.core.rank import Refusal, activity, log, replica, task_path
 from nexus.torch.core.state import SavedClock, SavedVariables
 from nexus.torch.elastic.clocked import ClockedEpoch
 from nexus.torch.elastic.driver import ElasticDriver, ElasticLoop
@@ -102,6 +102,7 @@ class ScriptLoop(ReplayLoop):
         self._steps_behind_loop = False
         self._integers_at_start: Values = {}  # Of the iteration, while the script catches up.
         self._total = 0.0
+        self._caught_up: tuple[int, dict[str, int]] = 0, {}  # The step, and the copies of the model then.
 
     def join(self) -> None:
         super().join()
@@ -214,9 +215,14 @@ class ScriptLoop(ReplayLoop):
                 SavedClock(record.number * self._length // self.clock.block, record.number * self._length)
             )
         self.is_behind = True
+        self._caught_up = self.clock.steps, self._sample_copies()
         self.files.protect()
         self.files.track_writes()
         self._void_tests.begin()
+
+    @activity.exchanging
+    def _sample_copies(self) -> dict[str, int]:
+        return self._replay.sample_copies() if replica.size == 1 else {}
 
     def _arrive(self) -> None:
         """Records that a late script is where the group is, so that its tests and its files count from now on."""
@@ -224,6 +230,9 @@ class ScriptLoop(ReplayLoop):
             self.is_behind = False
             self._void_tests.end()
             self.files.release()
+            steps, copies_then = self._caught_up
+            if copies_then and self.clock.steps > steps + 1:
+                self._replay.warn_of_averages(copies_then, self._sample_copies(), self.clock.steps - steps)
 
     # ---- steps ----
 

@@ -12,6 +12,7 @@ from typing import Any
 import torch
 
 from nexus.torch.auto import frames
+from nexus.torch.auto.clock import ShortStreamBatch
 from nexus.torch.auto.counts import StepVariableCheck
 from nexus.torch.auto.elastic_loops import ScriptLoop
 from nexus.torch.auto.recent import SkippedBatches
@@ -97,6 +98,7 @@ class StreamLoop(_ClaimingLoop):
         self._is_end_deferred = False
         self._seed = 0  # With which the stream was opened.
         self._skipped = SkippedBatches()
+        self.clock.short_batch = self._short_batch = ShortStreamBatch(loader)
         replace_iteration(loader, functools.partial(self._iterate, type(loader).__iter__))
 
     def skip_epochs(self, count: int) -> int | None:
@@ -189,7 +191,8 @@ class StreamLoop(_ClaimingLoop):
                     return
             self._position += 1
             if self.has_one_clock:
-                yield clock.give(trained) if is_own else clock.repeat()
+                is_short = self._short_batch.see(batch)
+                yield clock.give(trained) if is_own else clock.repeat(ends_epoch=is_short)
                 clock.end_batch()
             elif is_own:
                 yield trained

@@ -17,7 +17,7 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.auto import frames
-from nexus.torch.auto.clock import Clock, ShortBatch
+from nexus.torch.auto.clock import Clock, ShortBatch, ShortStreamBatch
 from nexus.torch.auto.rewind import VoidTests
 from nexus.torch.auto.script import ScriptState
 from nexus.torch.auto.seeds import EpochSeeds, capture_generators
@@ -83,6 +83,8 @@ class ScriptEpochs(EpochIterator):
         """Lets the script get the batches of all ranks, and skip those of the others."""
         if self.share:
             self.clock.short_batch = ShortBatch(loader, partial(self._load_batch, loader, len(self.share) - 1))
+        else:
+            self.clock.short_batch = ShortStreamBatch(loader)
         self.rota = rota
         self._seeds = EpochSeeds(rank)
         self.clock.skipper.install()
@@ -335,6 +337,8 @@ class ScriptEpochs(EpochIterator):
                     if not loaded:
                         break
                 accelerate.mark(position + 1 == length)
+                short = clock.short_batch
+                is_last = short.see(loaded[0]) if isinstance(short, ShortStreamBatch) else position + 1 == length
                 block = rota.block
                 if is_own:
                     rota.advance()
@@ -342,7 +346,7 @@ class ScriptEpochs(EpochIterator):
                 elif not has_trained:
                     yield clock.give(loaded.pop(), Turn.DRY)
                 else:
-                    yield clock.repeat(ends_epoch=position + 1 == length)
+                    yield clock.repeat(ends_epoch=is_last)
                 has_trained |= clock.has_trained_batch
                 if rota.block != block or (is_preview and has_trained and rota.block):
                     self._training_sites.add(site)

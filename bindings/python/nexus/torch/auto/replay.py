@@ -165,6 +165,21 @@ class ReplayGuard:
                 ", ".join(sorted(restarted_classes)),
             )
 
+    def sample_copies(self) -> dict[str, int]:
+        """Returns a checksum of each variable that holds a copy of the model."""
+        return {key: _checksum(state) for key, state in self.variables.describe().modules.items()}
+
+    def warn_of_averages(self, before: dict[str, int], after: dict[str, int], steps: int) -> None:
+        """Tells of the copies that a late script has changed in the steps that it has skipped to reach the group."""
+        changed = [key for key, checksum in after.items() if before.get(key, checksum) != checksum]
+        if changed:
+            log.warning(
+                "%s has got the present model in each of the %d steps that this rank has missed. If it is a moving "
+                "average, it averages less than on the other ranks until these steps have decayed",
+                ", ".join(format_names(changed)),
+                steps,
+            )
+
     def _restart_average(self, holder: Any) -> bool:
         """Copies a model's parameters into the tensors of a moving average, which still has the untrained model.
 
