@@ -7,6 +7,8 @@
 #include <fcntl.h>
 #include <fnmatch.h>
 #include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
@@ -140,4 +142,20 @@ void ignore_destroy (ignore_t **self_p)
     free (self->text);
     free (self);
     *self_p = NULL;
+}
+
+const char *ignore_find_global (arena_t *arena)
+{
+    char path[PATH_MAX] = "";
+    /* NOLINTNEXTLINE(cert-env33-c,bugprone-command-processor): the command is a constant */
+    FILE *git = popen ("git config --global --includes --path core.excludesFile 2>/dev/null", "re");
+    const bool is_set = git && fgets (path, sizeof (path), git);
+    if (git)
+        (void)pclose (git);
+    if (is_set)
+        return arena_strndup (arena, path, strcspn (path, "\n"));
+    const char *config = getenv ("XDG_CONFIG_HOME");
+    const char *home = getenv ("HOME");
+    return config && *config ? arena_printf (arena, "%s/git/ignore", config)
+                             : arena_printf (arena, "%s/.config/git/ignore", home ? home : "");
 }

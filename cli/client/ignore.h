@@ -15,6 +15,7 @@
 */
 #pragma once
 
+#include "runtime/arena.h"
 #include "runtime/array.h"
 
 #include <stdbool.h>
@@ -40,6 +41,9 @@ typedef struct ignore {
 /*  Returns the text of a file of rules without a byte order mark; "" if there is no such file. Free
     it. Returns NULL with the reason in *ret_problem. */
 char *ignore_read (const char *path, const char **ret_problem);
+
+/*  Returns the path of the file whose rules git applies in all repositories of this user. It may not exist. */
+const char *ignore_find_global (arena_t *arena);
 
 /*  Creates the rules of a folder from the text of its .nexusignore. folder_size is the length of
     the folder's path, including a slash at the end. above must outlive the result. */

@@ -1,6 +1,7 @@
 /*  job_files - finds and reads the files that travel with a job */
 #include "cli/client/job_files.h"
 
+#include "cli/client/credentials.h"
 #include "cli/client/hash_cache.h"
 #include "cli/client/ignore.h"
 #include "runtime/record/units.h"
@@ -188,11 +189,11 @@ static const ignore_t *add_rules (search_t *self, const char *text, size_t folde
     return *array_add (&self->files->rules) = ignore_new (text, folder_size, above);
 }
 
-/*  Returns the rules of a folder: those of its file with this name, and then the ones above. */
-static const ignore_t *read_rules (search_t *self, const char *folder, const char *name,
-                                   const ignore_t *above)
+/*  Returns the rules of a folder: those of this file, and then the ones above. */
+static const ignore_t *read_rules_at (search_t *self, const char *folder, const char *path,
+                                      const ignore_t *above)
 {
-    const char *problem, *path = arena_printf (&self->files->arena, "%s/%s", folder, name);
+    const char *problem;
     char *text = ignore_read (path, &problem);
     if (!text)
         add_problem (self, path, problem);
@@ -200,6 +201,13 @@ static const ignore_t *read_rules (search_t *self, const char *folder, const cha
         text && *text ? add_rules (self, text, strlen (folder) + 1, above) : above;
     free (text);
     return rules;
+}
+
+static const ignore_t *read_rules (search_t *self, const char *folder, const char *name,
+                                   const ignore_t *above)
+{
+    return read_rules_at (self, folder, arena_printf (&self->files->arena, "%s/%s", folder, name),
+                          above);
 }
 
 /*  Returns the rules of all folders above source, from its first base_size characters on. */
@@ -232,7 +240,8 @@ static const ignore_t *read_git_rules_above (search_t *self)
     if (!size)
         return none;
     const char *folder = arena_strndup (arena, self->real, size);
-    const ignore_t *rules = read_rules (self, folder, ".git/info/exclude", none);
+    const ignore_t *rules = read_rules_at (self, folder, ignore_find_global (arena), none);
+    rules = read_rules (self, folder, ".git/info/exclude", rules);
     while (self->real[size]) {
         rules = read_rules (self, folder, GIT_IGNORE_FILE, rules);
         size += 1 + strcspn (self->real + size + 1, "/");
@@ -295,6 +304,8 @@ static bool leave_out (search_t *self, const FTSENT *entry, const folder_t *fold
         why = "fetched outputs";
     else if (folder->git && ignore_matches (folder->git, find_real_path (self, entry), is_folder))
         why = GIT_IGNORE_FILE;
+    if (!why && entry->fts_info != FTS_NS && credentials_are_in (entry->fts_path, entry->fts_statp))
+        why = "credentials";
     if (!why)
         return false;
     if (strcmp (entry->fts_name, ".git") != 0 && strcmp (entry->fts_name, "__pycache__") != 0)
@@ -421,6 +432,16 @@ void job_files_announce (job_files_t *self, const char *base, const char *name)
     free (source);
 }
 
+/*  Returns true if a file from this index on is more than a placeholder such as .gitkeep. */
+static bool has_content (const job_files_t *self, size_t first)
+{
+    for (size_t i = first; i < self->files.count; i++)
+        if (self->files.items[i].entry.kind != BUNDLE_FOLDER &&
+            strrchr (self->files.items[i].source, '/')[1] != '.')
+            return true;
+    return false;
+}
+
 int job_files_add (job_files_t *self, const char *base, const char *name, nexus_error_t *error)
 {
     char *place = job_files_place (base, name, error);
@@ -442,10 +463,19 @@ int job_files_add (job_files_t *self, const char *base, const char *name, nexus_
     }
     folder_t top = {
         .own = read_rules_above (&job, source, is_inside (name) ? strlen (base) : job.source_size)};
-    /*  A folder that is named, such as one with data, is often one that git ignores. */
-    if (!*place || is_repository (&job, strlen (real)))
+    const size_t first_file = self->files.count, first_note = self->left_out.count;
+    struct stat status;
+    if (!stat (real, &status) && S_ISDIR (status.st_mode))
         top.git = read_git_rules_above (&job);
     search (&job, source, &top);
+    /*  A folder with data is often one of which git ignores everything. */
+    if (*place && self->left_out.count > first_note && !has_content (self, first_file) &&
+        !job.problem_count) {
+        self->files.count = first_file;
+        self->left_out.count = first_note;
+        top.git = NULL;
+        search (&job, source, &top);
+    }
     free (source);
     free (place);
     return report_problems (&job, error);

@@ -5,9 +5,9 @@
         job_files_name (files, &arena, &bundle, &error);
 
     Folders are searched for files, folders and links. What a .nexusignore describes stays behind
-    (ignore.h), and so do .git, __pycache__, virtual environments and fetched outputs. In "." and in
-    a repository, what git ignores stays behind, too, unless a .nexusignore says otherwise. Things
-    that cannot travel, such as links that lead out, are errors.
+    (ignore.h), and so do .git, __pycache__, virtual environments and fetched outputs. What git
+    ignores stays behind, too, unless a .nexusignore says otherwise, or unless it is all of a named
+    folder. Credentials travel only if they are named. Things that cannot travel, such as links that lead out, are errors.
 */
 #pragma once
 

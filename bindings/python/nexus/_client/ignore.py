@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 import re
+import subprocess
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -50,7 +52,16 @@ def parse(folder: Path, text: bytes) -> list[Rule]:
     return rules
 
 
-def read(folder: Path, name: str) -> list[Rule]:
+def find_global() -> Path:
+    """Returns the file whose rules git applies in all repositories of this user. It may not exist."""
+    with suppress(OSError, subprocess.CalledProcessError):
+        command = ["git", "config", "--global", "--includes", "--path", "core.excludesFile"]
+        printed = subprocess.run(command, capture_output=True, check=True).stdout  # noqa: S603 (a constant)
+        return Path(os.fsdecode(printed.removesuffix(b"\n"))).absolute()
+    return Path(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"), "git/ignore")
+
+
+def read(folder: Path, name: str | Path) -> list[Rule]:
     """Returns the rules of a file in a folder; none if it does not exist. Raises OSError or ValueError."""
     try:
         return parse(folder, text_file.read(folder / name).encode())

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path, PurePosixPath
 
-from nexus._client import ignore
+from nexus._client import credentials, ignore
 from nexus._client.ignore import Rule
 from nexus._client.names import for_workers
 from nexus.errors import Invalid, NotFound
@@ -97,8 +97,9 @@ class _Search:
         self.problems: list[str] = []
         self.named: set[Path] = set()  # a link among these is followed by its own search
         self.root: Path | None = None  # the real path of what becomes the working directory
+        self.has_content = False  # more than placeholders such as .gitkeep
 
-    def read(self, folder: Path, name: str) -> list[Rule]:
+    def read(self, folder: Path, name: str | Path) -> list[Rule]:
         try:
             return ignore.read(folder, name)
         except (OSError, ValueError) as error:
@@ -110,7 +111,7 @@ class _Search:
         folder = next((above for above in (real, *list(real.parents)[:-1]) if (above / ".git").exists()), None)
         if folder is None:
             return []
-        rules = self.read(folder, ".git/info/exclude")
+        rules = self.read(folder, ignore.find_global()) + self.read(folder, ".git/info/exclude")
         for name in real.relative_to(folder).parts:
             rules += self.read(folder, GIT_IGNORE)
             folder /= name
@@ -183,11 +184,14 @@ class _Search:
                 why = "fetched outputs"
             elif own is None and git and ignore.decide(git, real / name, is_folder):
                 why = GIT_IGNORE
+            if not why and credentials.are_in(entry, is_folder):
+                why = "credentials"
             if why:
                 if name not in ALWAYS_IGNORED:
                     notes.append((f"{place / name}{'/' * is_folder}", why))
                 continue
             travels, first = True, len(notes)
+            self.has_content |= not is_folder and not name.startswith(".")
             if entry.is_symlink():
                 self.add_link(entry, place / name)
             elif not self.visit(entry, real / name, place / name, rules, git) and len(notes) > first + 1:
@@ -231,9 +235,13 @@ def find(*wanted: tuple[Path, Iterable[str | os.PathLike[str]]]) -> Found:
         for folder in reversed(name.parents) if inside else ():
             rules += search.read(base / folder, IGNORE)
         search.root = base.resolve() if inside else None
-        # A folder that is named, such as one with data, is often one that git ignores.
-        git = search.read_git_above(real) if not place.parts or (real / ".git").exists() else None
-        search.visit(source, real, place, rules, git)
+        search.has_content, notes = False, search.found.left_out
+        first = len(notes)
+        search.visit(source, real, place, rules, search.read_git_above(real) if real.is_dir() else None)
+        # A folder with data is often one of which git ignores everything.
+        if place.parts and notes[first:] and not search.has_content and not search.problems:
+            del notes[first:]
+            search.visit(source, real, place, rules, None)
     if search.problems:
         raise Invalid(
             f"these files cannot travel with the job: {'; '.join(search.problems[:3])}. "
