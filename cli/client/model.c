@@ -205,22 +205,6 @@ static void warn_of_ending (const char *path)
                              path);
 }
 
-/*  Transformers decides by these files what a folder is. */
-static void warn_of_other_model (const target_t *target, const record_strings_t *names)
-{
-    static const char *const signs[] = {"config.json", "adapter_config.json"};
-    for (size_t i = 0; i < sizeof (signs) / sizeof (*signs); i++) {
-        bool is_own = false;
-        for (size_t name = 0; name < names->count; name++)
-            is_own = is_own || strcmp (names->items[name], signs[i]) == 0;
-        if (!is_own && access (join (target, signs[i]), F_OK) == 0)
-            printable_print (stderr,
-                             "nexus: warning: %s is not of this model, and Transformers would use "
-                             "it: delete it, or choose an empty folder\n",
-                             join (target, signs[i]));
-    }
-}
-
 static void tell (const model_order_t *order, const target_t *target,
                   const model_contents_t *contents)
 {
@@ -236,10 +220,35 @@ static void tell (const model_order_t *order, const target_t *target,
     }
     if (*contents->folder_note)
         printable_print (stderr, "nexus: warning: %s: %s\n", target->path, contents->folder_note);
-    warn_of_other_model (target, &contents->files);
 }
 
 /*  ---- downloading ----------------------------------------------------------------------------- */
+
+/*  Fails if the folder has a file of another model that Transformers would read together with this one. */
+static int refuse_other_model (const target_t *target, const record_strings_t *names,
+                               nexus_error_t *error)
+{
+    static const struct {
+        const char *name;
+        const char *beside; /* it matters only if the model has this file */
+    } read[] = {{"config.json"},
+                {"adapter_config.json"},
+                {"model.safetensors.index.json"},
+                {"generation_config.json", "config.json"},
+                {"tokenizer.json", "tokenizer_config.json"},
+                {"added_tokens.json", "tokenizer_config.json"},
+                {"special_tokens_map.json", "tokenizer_config.json"},
+                {"chat_template.jinja", "tokenizer_config.json"}};
+    for (size_t i = 0; i < sizeof (read) / sizeof (*read); i++)
+        if (!record_strings_has (names, read[i].name) &&
+            (!read[i].beside || record_strings_has (names, read[i].beside)) &&
+            access (join (target, read[i].name), F_OK) == 0)
+            return nexus_error_set (error, NEXUS_EXISTS,
+                                    "%s is not of this model, and Transformers would use it: "
+                                    "delete it, or choose an empty folder",
+                                    join (target, read[i].name));
+    return 0;
+}
 
 /*  No file gets its name before all are whole. */
 static int download (client_t *client, const model_order_t *order, const saved_model_t *model,
@@ -257,6 +266,8 @@ static int download (client_t *client, const model_order_t *order, const saved_m
                                 "average: its script had none, or must name it, as in "
                                 "state={\"ema\": ema}",
                                 order->job_id, model->progress);
+    if (target->is_folder && refuse_other_model (target, &contents.files, error))
+        return -1;
     const char *single = "";
     if (!target->is_folder)
         contents.files = (record_strings_t){&single, 1};

@@ -287,8 +287,12 @@ def test_a_folder_gets_the_files_of_the_model(training):
         assert sorted(os.listdir(client)) == ["adapter_config.json", "adapter_model.safetensors"]
         data = Path(client, "adapter_model.safetensors").read_bytes()
         assert read(data)[1] == b"last" and b'"a":' in data and Path(client, "adapter_config.json").read_text() == "{}"
-        Path(client, "config.json").touch()
-        assert "config.json is not of this model" in run(client, training.id, client)
+    Path("other").mkdir()
+    Path("other/config.json").touch()
+    assert "config.json is not of this model" in take(training.id, "other").stderr
+    with pytest.raises(nexus.Exists, match="json is not of this model"):
+        training.job.model("other")
+    assert os.listdir("other") == ["config.json"]
     run("command", training.id, "command", "--average")
     assert read(Path("command/adapter_model.safetensors").read_bytes())[1] == b"mean"
     training.job.model("all", average=True)

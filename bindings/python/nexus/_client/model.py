@@ -110,11 +110,20 @@ def _tell(target: _Target, contents: ModelContents, average: bool) -> None:
         return
     if contents.folder_note:
         logger.warning("%s: %s", target.path, contents.folder_note)
-    for name in ("config.json", "adapter_config.json"):  # Transformers decides by these files what a folder is
-        if name not in contents.files and (target.path / name).exists():
-            logger.warning(
-                "%s is not of this model, and Transformers would use it: delete it, or choose an empty folder",
-                target.path / name,
+
+
+def _refuse_other_model(folder: Path, names: list[str]) -> None:
+    """Raises if the folder has a file of another model that Transformers would read together with this one."""
+    read = ["config.json", "adapter_config.json", "model.safetensors.index.json"]
+    if "config.json" in names:
+        read.append("generation_config.json")
+    if "tokenizer_config.json" in names:
+        read += ["tokenizer.json", "added_tokens.json", "special_tokens_map.json", "chat_template.jinja"]
+    for name in read:
+        if name not in names and (folder / name).exists():
+            raise Exists(
+                f"{folder / name} is not of this model, and Transformers would use it: delete it, or choose an "
+                "empty folder"
             )
 
 
@@ -126,6 +135,8 @@ async def _download(connection: Connection, job_id: str, model: SavedModel, targ
             f"the model of job {job_id} at progress {model.progress} has no moving average: "
             'its script had none, or must name it, as in state={"ema": ema}'
         )
+    if target.is_folder:
+        await call(partial(_refuse_other_model, target.path, contents.files))
     names = contents.files if target.is_folder else [""]
     for name in names:
         part = await call(partial(target.find_part, name))
