@@ -10,7 +10,7 @@
       sender gets its reply when a majority of the voting masters has the chunk on disk.
     - If a chunk is missing or damaged here, it is fetched from another master.
     - Every few minutes, and when a master connects, it compares the store with the ledger. It
-      fetches what jobs need, and deletes what no job has used for a week. A checkpoint is deleted
+      fetches what jobs need, and deletes the files of jobs that ended a week ago. A checkpoint is deleted
       soon after a newer one has replaced it, unless the ledger lists it as a model.
     - If the store or its disk is full, the files of jobs that have ended and of failed uploads are
       deleted at once. Outputs are only deleted by a purge (actors/protocol/tables/purge.h).

@@ -343,22 +343,17 @@ static int plan (fetch_t *self, const job_detail_t *detail, nexus_error_t *error
     if (detail->job.purged_ms)
         return nexus_error_set (error, NEXUS_NOT_FOUND, "%s",
                                 purge_describe (&detail->job, &self->arena));
-    if (!detail->job.spec.outputs.count && self->model)
+    if (!job_has_outputs (&detail->job.spec) && self->model)
         return 1;
-    if (!detail->job.spec.outputs.count) {
-        if (rank < detail->tasks.count)
-            missing_outputs_print_place (detail, &detail->tasks.items[rank]);
-        return nexus_error_set (error, NEXUS_NOT_FOUND,
-                                "job %s keeps no files; to keep some, submit it with --outputs, or "
-                                "with outputs in the job file",
+    if (!job_has_outputs (&detail->job.spec))
+        return nexus_error_set (error, NEXUS_NOT_FOUND, "job %s keeps no files: they are in its workdir",
                                 self->id);
-    }
     if (one && rank >= detail->tasks.count)
         return nexus_error_set (error, NEXUS_NOT_FOUND, "job %s has no rank %" PRIu64, self->id,
                                 rank);
     for (size_t i = 0; i < detail->tasks.count; i++) {
         const task_t *task = &detail->tasks.items[i];
-        if (one && task->rank != rank)
+        if (one ? task->rank != rank : task->rank && !detail->job.spec.outputs.count)
             continue;
         int outputs = add_rank (self, task, error);
         if (outputs < 0)
@@ -406,14 +401,14 @@ static int plan_member (void *context, const job_t *member, nexus_error_t *error
             self->purge = purge_describe (member, &self->arena);
         return 0;
     }
-    if (!job_phase_ended ((job_phase_t)member->phase) && member->spec.outputs.count) {
+    if (!job_phase_ended ((job_phase_t)member->phase) && job_has_outputs (&member->spec)) {
         self->unfinished++;
         return 0;
     }
     self->id = arena_strdup (&self->arena, member->id);
     self->about = arena_printf (&self->arena, "%s: ", member->id);
     self->folder = arena_printf (&self->arena, "index-%" PRIu64 "/", member->array_index);
-    if ((member->started_ms || !member->spec.outputs.count) && plan_job (self, error) < 0)
+    if ((member->started_ms || !job_has_outputs (&member->spec)) && plan_job (self, error) < 0)
         return -1;
     self->empty += self->entries.count + self->failures == before;
     return 0;
@@ -547,8 +542,8 @@ const command_t command_job_fetch = {
     .arguments = "ID [DIR]",
     .summary = "Get the files that a job has kept",
     .details =
-        "These are the files that the job's outputs name. The masters keep them for a week, "
-        "also if the worker is gone. If a rank has run on several workers, the files of all "
+        "These are the files that the job's outputs name, or else those that rank 0 has written. "
+        "The masters keep them until a purge, also if the worker is gone. If a rank has run on several workers, the files of all "
         "are fetched; of files with the same path, the one that was written last. Older "
         "checkpoints that it has left on another worker arrive in the folder "
         "earlier-checkpoints. Of a training that has ended without success, the last model arrives "

@@ -76,6 +76,29 @@ CASES = {
         "b",
         ".env, a (.gitignore)",
     ),
+    "a named folder in a repository": (
+        {"../.git/HEAD": "", ".gitignore": "*.log\ndata/*", "src/a": "", "src/b.log": "", "data/c": ""},
+        "src data",
+        "data/ data/c src/ src/a",
+        "src/b.log (.gitignore)",
+    ),
+    "credentials": (
+        {
+            NEXUSIGNORE: "!*",
+            ".env": "",
+            ".env.example": "",
+            ".netrc": "",
+            ".ssh/config": "",
+            "a/account.json": '{"private_key": "-----BEGIN PRIVATE KEY-----"}',
+            "a/certificate.pem": "-----BEGIN CERTIFICATE-----",
+            "deploy": "-----BEGIN OPENSSH PRIVATE KEY-----",
+            "named.env": "",
+            "prod.env": "",
+        },
+        ". named.env",
+        ".env.example a/ a/certificate.pem named.env",
+        ".env, .netrc, .ssh/, a/account.json, deploy, prod.env (credentials)",
+    ),
     "ignored by a repository": ({"../.git/HEAD": "", "../.gitignore": "*", "a": ""}, ".", "a", ""),
     "virtual environments": (
         {
@@ -335,6 +358,22 @@ def test_an_output_that_no_rank_has_written_is_named_with_the_place_of_the_files
         assert 'is missing: on rank 0, no file matches "m.pt"' in said
         worker, folder = re.search(r"on worker (\S+) .* in (\S+) of the worker's folder", said).groups()
         assert (Path(cluster) / worker / folder / "out/m.pt").exists()
+
+
+def test_without_outputs_what_rank_0_has_written_comes_back(cluster, project):
+    script = """
+        mkdir -p runs/a checkpoints __pycache__ env; touch env/pyvenv.cfg __pycache__/x
+        echo $NEXUS_RANK | tee runs/a/model.pt checkpoints/step-1 >>changed; ln -s /etc/passwd link"""
+    create(project, {"train.sh": script, "data": "1", "changed": ""})
+    for name in ("train.sh", "data", "changed"):
+        os.utime(name, (0, 0))
+    options = "--ranks", "2", "--cpu", "0.1", "--files", ".", "--setup", "touch downloaded"
+    job = command(cluster, "job", "submit", "train.sh", *options).stdout.strip()
+    assert cluster.wait(job) == "succeeded"
+    assert "what rank 0 has written" in cluster.nexus("job", "show", job)
+    assert not command(cluster, "job", "fetch", job, "got").stderr
+    fetched = {str(path.relative_to("got")): path.read_text() for path in Path("got").rglob("*") if not path.is_dir()}
+    assert fetched == {f"rank-0/{name}": "0\n" for name in ("runs/a/model.pt", "checkpoints/step-1", "changed")}
 
 
 def test_git_does_not_see_the_keys_of_a_cluster(cluster, tmp_path):

@@ -102,7 +102,7 @@ def test_members_with_several_ranks_and_without_files(cluster: Cluster) -> None:
     ]
     assert run(cluster, "logs", array, "--rank", "1") == (0, "index 1 | 1\nindex 2 | 1\n")
     for words, error in [
-        (["fetch", array], "keeps no files"),
+        (["fetch", array], "nothing to fetch"),
         (["logs", array, "--rank", "2"], "no rank 2"),
         (["fetch", "none-1-array"], "there is no array"),
         (["logs", "none-1-array"], "there is no array"),

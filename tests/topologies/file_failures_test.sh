@@ -66,10 +66,11 @@ if [ -e "$faults" ]; then
     cmp data "$work/fetched/data" || fail "the outputs are damaged"
 fi
 
-# With a short retention, files and working directories disappear after the jobs.
+# With a short retention, files and working directories disappear after the jobs. Outputs need a purge.
 "$nexus" down --dir "$dir" >/dev/null
 for m in m1 m2 m3; do printf 'files: {keep: 1s}\n' >>"$dir/$m/master.yaml"; done
 for w in w1 w2; do printf 'files: {keep: 1s}\n' >>"$dir/$w/worker.yaml"; done
 start_cluster --masters 3 --workers 2 --sites 1 >/dev/null
+[ ! -e "$faults" ] || "$nexus" job purge fourth-4 >/dev/null
 empty() { for m in m1 m2 m3; do [ "$(chunks $m)" = 0 ] || return 1; done; [ -z "$(ls "$dir"/w?/tasks | grep -v :)" ]; }
 until_true 120 "old files are deleted" empty

@@ -100,7 +100,7 @@ printf 'name: show\ncommand: [tool/show]\nfiles: [tool]\n' >"$work/jobs/show.yam
 expect 0 "" "$nexus" job submit "$work/jobs/show.yaml" --wait --files train.py -- train.py
 expect 0 "^hello" "$nexus" job logs show-6
 expect 0 "^import os, sys" "$nexus" job logs show-6
-expect 66 "show-6 keeps no files" "$nexus" job fetch show-6
+expect 66 "nothing to fetch" "$nexus" job fetch show-6 # it has only read its files
 
 # The directory of a cluster has keys, and never travels.
 echo 'find . -name "*.key" -o -name client.yaml | wc -l; ls -d */home' >keys.sh

@@ -133,8 +133,9 @@ hungry=$("$nexus" job submit job.yaml --env BYTES=4600000)
 until_true 60 "its model fits" shows "$hungry" "^Model +progress 10,"
 expect 1 "" shows "$large" "^Dropped"
 stop "$hungry"
-expect 0 "^Model +progress 20,.*1 earlier" "$nexus" job show "$hungry"
-expect 0 "^Dropped +its models and checkpoints were dropped on .* needed the room" "$nexus" job show "$large"
-expect 66 "were dropped on" "$nexus" job resume "$large"
+expect 0 "nexus job purge" "$nexus" job show "$hungry" # the last model of another job does not give way
+expect 0 "^Model +progress 20," "$nexus" job show "$large"
+expect 0 "^Dropped .* needed the room" "$nexus" job show "$large"
+expect 66 "was dropped on" "$nexus" job resume "$large" --at 10
 expect 0 "$large.*models_dropped" "$nexus" events
 "$nexus" backup ledger.backup >/dev/null

@@ -628,6 +628,30 @@ static void test_full (void **state)
     assert_true (is_stored (kilo ('o')) && is_stored (kilo ('c')));
 }
 
+static void test_outputs_outlast_the_files_of_their_job (void **state)
+{
+    (void)state;
+    const char *command = "true";
+    const char *output = "model.pt";
+    begin (1);
+    job_spec_t spec;
+    record_init (&job_spec_record, &spec);
+    spec.name = "test";
+    spec.command = (record_strings_t){&command, 1};
+    spec.outputs = (record_strings_t){&output, 1};
+    put_copy (kilo ('a'));
+    spec.bundle = store_bundle (kilo ('a'), 1000);
+    assert_int_equal (COMMAND (&fixture, submit_job, .spec = spec), NEXUS_OK);
+    end_job ("test-1");
+    set_outputs ('o');
+    assert_int_equal (COMMAND (&fixture, advance_clock, .clock_ms = 1000001), NEXUS_OK);
+    make_old (kilo ('a'));
+    make_old (kilo ('o'));
+    harness_advance (harness, 2000000);
+    assert_false (is_stored (kilo ('a')));
+    assert_true (is_stored (kilo ('o')));
+}
+
 /*  A bundle was checked, so its job may be in the ledger any moment. */
 static void test_pin (void **state)
 {
@@ -851,6 +875,7 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         TEST (test_full),
+        TEST (test_outputs_outlast_the_files_of_their_job),
         TEST (test_pin),
         TEST (test_replaced_checkpoint),
         TEST (test_full_master_forwards),

@@ -1,6 +1,6 @@
 /*  budget - how much of the store the outputs of one worker may take in a day
 
-    Outputs stay for a week, so a faulty worker must not be able to take all room at once. Copies from
+    Outputs stay until a purge, so a faulty worker must not be able to take all room at once. Copies from
     other masters count, too: a worker gains nothing by asking all masters.
 
     Checkpoints have no budget. A healthy training replaces them so often that it sends many times the

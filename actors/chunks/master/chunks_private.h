@@ -4,7 +4,7 @@
         voters.c   the masters of the cluster, and when a majority of them has a chunk
         copy.c     stores chunks here and on the other masters
         room.c     how much more this master can store
-        spare.c    gives up models when the masters are full
+        spare.c    gives up earlier models when the masters are full
         budget.c   how much of that one worker may take
         deliver.c  sends chunks
         search.c   finds out which chunks are missing
@@ -120,8 +120,6 @@ void room_note_refusal (chunks_t *self);
 /*  Is called when the masters have no room for a chunk. Returns true if they are making some, so that the
     sender should try again. */
 bool spare_give_way (chunks_t *self, context_t *ctx, const file_chunk_put_t *put);
-/*  Gives up what an ended job has left, after files.keep. */
-void spare_expire (context_t *ctx, const char *job_id);
 /*  Updates room.spare_bytes. */
 void spare_measure (chunks_t *self);
 
@@ -194,6 +192,7 @@ typedef struct {
     use_t use;        /* USE_OTHER: only jobs that have ended have it as their files ... */
     int64_t ended_ms; /* ... the last one until then. Or: a replaced checkpoint, and its check */
     uint64_t job;     /* number of the job; 0: none */
+    bool may_be_gone; /* releases before 0.7.0 have deleted outputs after files.keep */
 } need_t;
 
 typedef struct {
@@ -220,7 +219,7 @@ typedef struct {
     bool running;
     bool tight;       /* the store is full: fetch no files, and delete all that may give way */
     int64_t begun_ms; /* as chunk_store_now_ms */
-    ARRAY (claimed_bundle_t) bundles; /* that jobs of the last week use */
+    ARRAY (claimed_bundle_t) bundles; /* that jobs use */
     arena_t parts;                    /* of these bundles */
     size_t next;
     gather_t *gather;             /* of the bundle before next: its list, and then ... */

@@ -14,8 +14,9 @@
     unused chunks stay. So one that the ledger has replaced is deleted at once, unless workers are
     reading checkpoints: a rank that starts may still need it.
 
-    Of a job that has ended, the models stay that the ledger lists, and the program's own checkpoints unless
-    the job has succeeded. A model is one file of a copy, so a claim can be on a part of a bundle.
+    Of a job that has ended, only the submitted files expire. Its outputs and the models that the ledger lists stay
+    until a purge, and so do the program's own checkpoints unless the job has succeeded. A model is one file of a
+    copy, so a claim can be on a part of a bundle.
 
     After a purge, the next comparison also lists the bundles of purged jobs, with the weakest claim of
     all. A chunk that has no other claim is deleted at once. If an upload has counted on that chunk, the
@@ -149,17 +150,18 @@ static bool is_expired (const chunks_t *self, tables_txn_t *txn, const job_t *jo
 static int add_files (chunks_t *self, tables_txn_t *txn, const job_t *job, arena_t *arena,
                       nexus_error_t *error)
 {
+    const bool expired = is_expired (self, txn, job);
     const need_t of_run =
-        job->purged_ms ? claim_purged (job) : (need_t){USE_OUTPUTS, 0, job->number};
+        job->purged_ms ? claim_purged (job) : (need_t){USE_OUTPUTS, 0, job->number, expired};
     const bool ended = job_phase_ended ((job_phase_t)job->phase);
     task_t *tasks = NULL;
     size_t count = 0;
-    if (is_expired (self, txn, job) || (job->purged_ms && !is_purging (&self->collect)))
+    if (job->purged_ms && !is_purging (&self->collect))
         return 0;
     int rc = list_tasks (txn, job, arena, &tasks, &count, error);
-    add_bundle (&self->collect, &job->spec.bundle,
-                job->purged_ms ? of_run
-                               : (need_t){ended ? USE_OTHER : USE_JOBS, job->ended_ms, job->number});
+    const need_t of_job = {ended ? USE_OTHER : USE_JOBS, job->ended_ms, job->number};
+    if (!expired)
+        add_bundle (&self->collect, &job->spec.bundle, job->purged_ms ? of_run : of_job);
     drop_pin (&self->collect, &job->spec.bundle, job->submitted_ms);
     for (size_t i = 0; !rc && i < count; i++)
         for (size_t k = 0; k < tasks[i].runs.count; k++)
@@ -174,8 +176,8 @@ static void add_models (collect_t *self, const saved_model_t *models, size_t cou
 }
 
 /*  Without a model, the checkpoints of the training may be those of an older release, which also resume. */
-static int add_checkpoints (chunks_t *self, context_t *ctx, tables_txn_t *txn, const job_t *job,
-                            arena_t *arena, nexus_error_t *error)
+static int add_checkpoints (chunks_t *self, tables_txn_t *txn, const job_t *job, arena_t *arena,
+                            nexus_error_t *error)
 {
     collect_t *collect = &self->collect;
     const bool ended = job_phase_ended ((job_phase_t)job->phase);
@@ -186,10 +188,8 @@ static int add_checkpoints (chunks_t *self, context_t *ctx, tables_txn_t *txn, c
     if (found < 0)
         return -1;
     const bool gone = job->purged_ms || row.emptied;
-    if (gone ? !is_purging (collect) || is_expired (self, txn, job) : ended && !found)
+    if (gone ? !is_purging (collect) : ended && !found)
         return 0;
-    if (is_expired (self, txn, job))
-        spare_expire (ctx, job->id);
     const need_t claim = gone ? claim_purged (job) : (need_t){USE_OUTPUTS, 0, job->number};
     add_models (collect, row.models.items, row.models.count, claim);
     if (is_purging (collect))
@@ -207,7 +207,7 @@ static int add_checkpoints (chunks_t *self, context_t *ctx, tables_txn_t *txn, c
 
 /*  Reads a page of jobs. *after is the last job of the page before, and then of this one. Returns
     the number of jobs, or -1. */
-static int64_t add_page (chunks_t *self, context_t *ctx, ledger_key_t *after, nexus_error_t *error)
+static int64_t add_page (chunks_t *self, ledger_key_t *after, nexus_error_t *error)
 {
     arena_t arena;
     void *items;
@@ -221,7 +221,7 @@ static int64_t add_page (chunks_t *self, context_t *ctx, ledger_key_t *after, ne
         const job_t *job = (const job_t *)items + i;
         arena_t rows;
         arena_init (&rows, 0, NULL, 0);
-        rc = self->args->checkpoints ? add_checkpoints (self, ctx, txn, job, &rows, error)
+        rc = self->args->checkpoints ? add_checkpoints (self, txn, job, &rows, error)
                                      : add_files (self, txn, job, &rows, error);
         arena_reset (&rows);
         *after = ledger_key_text (job->id);
@@ -508,7 +508,7 @@ static void begin (chunks_t *self, context_t *ctx)
     collect->purge_seen = read_last_purge (self);
     self->usage.covered = self->usage.waiting.count;
     while (count == PAGE)
-        count = add_page (self, ctx, &after, &error);
+        count = add_page (self, &after, &error);
     if (count < 0)
         log_warning (context_log (ctx), "the files of jobs can't be compared with the ledger",
                      LOG_TEXT ("why", error.text));
@@ -553,7 +553,7 @@ static void go_on (chunks_t *self, context_t *ctx)
         rc = gather_continue (collect->gather, &self->fetcher, ctx);
     if (rc == 1)
         return;
-    if (rc && claim->use != USE_OTHER) {
+    if (rc && claim->use != USE_OTHER && !claim->may_be_gone) {
         log_warning (context_log (ctx), "files of a job are missing on this master",
                      LOG_TEXT ("why", error->text));
         bool passing = error->code != NEXUS_NOT_FOUND && error->code != NEXUS_INVALID;

@@ -108,7 +108,8 @@ void room_explain (const chunks_t *self, nexus_error_t *error)
     bool disk = room_lacks_disk (self);
     if (self->args->checkpoints) {
         nexus_error_set (error, NEXUS_EXHAUSTED,
-                         "the space of a master for checkpoints is full (%s): %s",
+                         "the space of a master for checkpoints is full (%s): free it with nexus job "
+                         "purge (see nexus storage), or %s",
                          figure_bytes (chunk_store_bytes (self->store)).text,
                          disk ? "make room on its disk" : "raise files.checkpoints of the masters");
         return;

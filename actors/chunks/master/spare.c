@@ -1,4 +1,4 @@
-/*  spare - gives up models and checkpoints that no running job needs (actors/protocol/tables/job_models.h)
+/*  spare - gives up the earlier models of jobs (actors/protocol/tables/job_models.h)
 
     That happens only when a majority of the masters would refuse a chunk, so one master with a full disk costs no
     model. The ledger drops them, each master deletes them as after a purge, and the sender tries again. */
@@ -55,17 +55,6 @@ void spare_measure (chunks_t *self)
     arena_reset (&arena);
 }
 
-static void propose (context_t *ctx, model_drop_t *drops, size_t count, bool expired)
-{
-    (void)command_propose (ctx, &drop_models_record,
-                           &(drop_models_t){{drops, count}, expired, context_wall_ms (ctx)});
-}
-
-void spare_expire (context_t *ctx, const char *job_id)
-{
-    propose (ctx, &(model_drop_t){.job_id = job_id}, 1, true);
-}
-
 /*  If the sender does not tell how much it needs, each drop doubles what has given way. */
 static bool drop_more (chunks_t *self, context_t *ctx, const job_models_t *rows, size_t count,
                        int64_t clock_ms, uint64_t needed)
@@ -79,9 +68,10 @@ static bool drop_more (chunks_t *self, context_t *ctx, const job_models_t *rows,
     const size_t chosen = job_models_choose_drops (rows, count, clock_ms, needed, drops, &bytes);
     if (!chosen)
         return false;
-    log_info (context_log (ctx), "the masters are full: dropping models that no running job needs",
+    log_info (context_log (ctx), "the masters are full: dropping earlier models",
               LOG_TEXT ("first_job", drops[0].job_id), LOG_UINT ("bytes", bytes));
-    propose (ctx, drops, chosen, false);
+    (void)command_propose (ctx, &drop_models_record,
+                           &(drop_models_t){{drops, chosen}, .time_ms = context_wall_ms (ctx)});
     room->dropped_bytes += bytes;
     room->dropped_ns = context_now (ctx);
     return true;

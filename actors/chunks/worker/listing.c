@@ -25,6 +25,8 @@ typedef struct {
     bundle_entries_t *entries;
     size_t bytes; /* of the list */
     nexus_error_t *error;
+    const char *own;  /* the pattern of what Nexus writes into the directory */
+    int64_t since_ms; /* older files were not written by the program */
 } search_t;
 
 /*  ---- patterns ------------------------------------------------------------------------------ */
@@ -85,13 +87,17 @@ static bool is_too_deep (const char *path)
     return depth >= TREE_DEPTH_MAX;
 }
 
+static int64_t read_mtime_ms (const struct stat *status)
+{
+    return (status->st_mtim.tv_sec * INT64_C (1000)) + (status->st_mtim.tv_nsec / 1000000);
+}
+
 static bundle_file_t describe (const search_t *self, const tree_entry_t *entry)
 {
     const struct stat *status = entry->status;
     bundle_file_t file = {.path = arena_strdup (self->arena, entry->path),
                           .mode = status->st_mode & 0777,
-                          .mtime_ms = status->st_mtim.tv_sec * INT64_C (1000) +
-                                      status->st_mtim.tv_nsec / 1000000,
+                          .mtime_ms = read_mtime_ms (status),
                           .kind = BUNDLE_LEFT_OUT};
     if (bundle_path_check (entry->path, NULL)) {
         file.path = make_printable (entry->path, self->arena);
@@ -114,6 +120,18 @@ static bundle_file_t describe (const search_t *self, const tree_entry_t *entry)
     return file;
 }
 
+static int add (search_t *self, const bundle_file_t *file)
+{
+    self->bytes += sizeof (*file) + strlen (file->path) + 1;
+    self->bytes += file->kind == BUNDLE_LINK ? strlen (file->text) : 0;
+    if (self->bytes > LIST_BYTES_MAX)
+        return nexus_error_set (self->error, NEXUS_EXHAUSTED,
+                                "more than %zu files were named: name fewer, or delete old ones",
+                                self->entries->count);
+    *array_add (self->entries) = *file;
+    return file->kind == BUNDLE_FOLDER ? 0 : TREE_SKIP;
+}
+
 static int visit (void *context, const tree_entry_t *entry)
 {
     search_t *self = context;
@@ -130,15 +148,51 @@ static int visit (void *context, const tree_entry_t *entry)
     }
     if (!chosen)
         return passed ? 0 : TREE_SKIP;
-    self->bytes += sizeof (bundle_file_t) + strlen (entry->path) + 1;
-    if (self->bytes > LIST_BYTES_MAX)
-        return nexus_error_set (self->error, NEXUS_EXHAUSTED,
-                                "more than %zu files were named: name fewer, or delete old ones",
-                                self->entries->count);
-    bundle_file_t file = describe (self, entry);
-    self->bytes += file.kind == BUNDLE_LINK ? strlen (file.text) : 0;
-    *array_add (self->entries) = file;
-    return file.kind == BUNDLE_FOLDER ? 0 : TREE_SKIP;
+    const bundle_file_t file = describe (self, entry);
+    return add (self, &file);
+}
+
+static bool is_cache (const tree_entry_t *entry)
+{
+    static const char names[] = "@(__pycache__|.cache|.git|.triton|.nv|torchinductor_*|*.egg-info)";
+    static const char *const signs[] = {"CACHEDIR.TAG", "pyvenv.cfg", "conda-meta"};
+    char path[PATH_MAX];
+    for (size_t i = 0; i < sizeof (signs) / sizeof (*signs); i++) {
+        (void)snprintf (path, sizeof (path), "%s/%s", entry->name, signs[i]);
+        if (!faccessat (entry->dir, path, F_OK, AT_SYMLINK_NOFOLLOW))
+            return true;
+    }
+    return !fnmatch (names, entry->name, FNM_EXTMATCH);
+}
+
+static int visit_written (void *context, const tree_entry_t *entry)
+{
+    search_t *self = context;
+    const mode_t mode = entry->status->st_mode;
+    if (!fnmatch (self->own, entry->path, FNM_EXTMATCH | FNM_PATHNAME))
+        return TREE_SKIP;
+    if (S_ISDIR (mode) && is_cache (entry))
+        return TREE_SKIP;
+    bool chosen = read_mtime_ms (entry->status) >= self->since_ms;
+    for (size_t i = 0; !chosen && i < self->patterns->count; i++)
+        chosen = listing_match (self->patterns->items[i], entry->path) > 0;
+    if (!chosen && !S_ISDIR (mode))
+        return TREE_SKIP;
+    const bundle_file_t file = describe (self, entry);
+    if (file.kind == BUNDLE_FOLDER)
+        return 0;
+    return file.kind == BUNDLE_LINK || S_ISREG (mode) || S_ISDIR (mode) ? add (self, &file) : TREE_SKIP;
+}
+
+static int walk (search_t *self, const char *dir, int (*visitor) (void *, const tree_entry_t *))
+{
+    /*  An empty directory is deleted when its rank has ended. */
+    if (!realpath (dir, self->root) && errno == ENOENT)
+        return 0;
+    if (tree_walk (dir, visitor, self, self->error))
+        return -1;
+    bundle_entries_sort (self->entries);
+    return 0;
 }
 
 int listing_read (const char *dir, const record_strings_t *patterns, bool *matched, arena_t *arena,
@@ -146,13 +200,28 @@ int listing_read (const char *dir, const record_strings_t *patterns, bool *match
 {
     search_t search = {.patterns = patterns, .arena = arena, .entries = entries, .error = error};
     search.matched = matched;
-    /*  An empty directory is deleted when its rank has ended. */
-    if (!realpath (dir, search.root) && errno == ENOENT)
-        return 0;
-    if (tree_walk (dir, visit, &search, error))
-        return -1;
-    bundle_entries_sort (entries);
-    return 0;
+    return walk (&search, dir, visit);
+}
+
+int listing_read_written (const char *dir, const record_strings_t *patterns, const char *job_id,
+                          int64_t since_ms, arena_t *arena, bundle_entries_t *entries,
+                          nexus_error_t *error)
+{
+    search_t search = {.patterns = patterns,
+                       .arena = arena,
+                       .entries = entries,
+                       .error = error,
+                       .since_ms = since_ms,
+                       .own = arena_printf (arena,
+                                            "@(.nexus*|task.[0-9]*.????????????????.yaml*|@(state|"
+                                            "history|trained|disagreement|ended-at-*|spike of *)-%s*)",
+                                            job_id)};
+    char path[PATH_MAX];
+    struct stat prepared;
+    (void)snprintf (path, sizeof (path), "%s/" PREPARED_FILE, dir);
+    if (!lstat (path, &prepared) && read_mtime_ms (&prepared) > since_ms)
+        search.since_ms = read_mtime_ms (&prepared);
+    return walk (&search, dir, visit_written);
 }
 
 int listing_open (const char *dir, const char *path)

@@ -23,6 +23,12 @@ bool listing_reaches (const record_strings_t *patterns, const char *path);
 int listing_read (const char *dir, const record_strings_t *patterns, bool *matched, arena_t *arena,
                   bundle_entries_t *entries, nexus_error_t *error);
 
+/*  Does the same for the files and links that a program has written since a time, and those that the patterns
+    mean. It leaves out caches, and the files of Nexus. */
+int listing_read_written (const char *dir, const record_strings_t *patterns, const char *job_id,
+                          int64_t since_ms, arena_t *arena, bundle_entries_t *entries,
+                          nexus_error_t *error);
+
 /*  Opens a file below such a directory for reading. Returns -1 with errno. */
 int listing_open (const char *dir, const char *path);
 

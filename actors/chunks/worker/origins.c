@@ -5,6 +5,7 @@
 #include "actors/chunks/worker/task_memory.h"
 #include "storage/tree.h"
 
+#include <time.h>
 #include <unistd.h>
 
 #define RECORD_SELF found_file_t
@@ -70,6 +71,14 @@ static void scan_directory (scan_t *self, const char *dir)
         qsort (self->files.items, self->files.count, sizeof (found_file_t), compare_paths);
 }
 
+/*  Files get their times from this clock, which lags behind the precise one. */
+static int64_t read_file_clock_ms (void)
+{
+    struct timespec now = {0};
+    (void)clock_gettime (CLOCK_REALTIME_COARSE, &now);
+    return (int64_t)(count_ns (now) / 1000000);
+}
+
 void origins_begin (const char *path, const char *dir, const bundle_unpack_t *request,
                     const origins_t *before)
 {
@@ -80,7 +89,8 @@ void origins_begin (const char *path, const char *dir, const bundle_unpack_t *re
     if (request->attempt && (!before || before->run))
         scan_directory (&scan, dir);
     origins_t origins = {.run = request->attempt + 1,
-                         .files = {scan.files.items, scan.files.count}};
+                         .files = {scan.files.items, scan.files.count},
+                         .made_ms = before ? before->made_ms : read_file_clock_ms ()};
     /*  A full disk does not keep a rank from starting. */
     if (task_memory_write (path, &origins_record, &origins, &ignored))
         unlink (path);

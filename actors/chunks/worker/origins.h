@@ -21,7 +21,8 @@ RECORD_DECLARE (found_file, FOUND_FILE)
 
 #define ORIGINS(F) \
     F (UINT, run, _, .doc = "1 + the attempt that has begun last in the directory; 0: unknown.") \
-    F (RECORDS, files, found_file, .max = 1048576, .doc = "What it has found there, sorted.")
+    F (RECORDS, files, found_file, .max = 1048576, .doc = "What it has found there, sorted.") \
+    F (INT, made_ms, _, .since = 7, .unit = "ms since 1970", .doc = "When the directory was made; 0: unknown.")
 RECORD_DECLARE (origins, ORIGINS)
 /* clang-format on */
 

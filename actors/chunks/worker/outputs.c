@@ -14,8 +14,12 @@ enum {
     NAMES_BYTES = 100,
     FLUSH_MS = 60000, /* the kernel has written the files by then, so a flush is quick */
     /*  Ten minutes of failures that may pass. */
-    REFUSALS_MAX = 24
+    REFUSALS_MAX = 24,
+    /*  Files that nobody has named may take the uplink so long, or this part of the time of their run. */
+    WRITTEN_S = 1800,
+    WRITTEN_PART = 10
 };
+#define WRITTEN_BYTES_MAX (UINT64_C (64) << 30)
 
 typedef struct {
     upload_t upload;
@@ -55,6 +59,8 @@ static void apply_own_limit (upload_t *upload, uint64_t bytes_max)
     uint64_t bytes = 0;
     for (size_t i = 0; i < upload->outgoing.files.count; i++) {
         source_t *source = &upload->outgoing.files.items[i];
+        if (source->kept)
+            continue;
         bytes += source->entry->size;
         if (bytes > bytes_max)
             keep (upload, source, too_large);
@@ -63,18 +69,52 @@ static void apply_own_limit (upload_t *upload, uint64_t bytes_max)
     }
 }
 
+static int compare_times (const void *a, const void *b)
+{
+    const int64_t x = (*(source_t *const *)a)->entry->mtime_ms;
+    const int64_t y = (*(source_t *const *)b)->entry->mtime_ms;
+    return (x < y) - (x > y);
+}
+
+/*  The newest files go first: downloads and earlier checkpoints are older than the result. */
+static void limit_written (upload_t *upload, int64_t run_ms)
+{
+    const uint64_t rate = workspace_find_rate (upload->space);
+    const uint64_t part_s = run_ms > 0 ? (uint64_t)run_ms / 1000 / WRITTEN_PART : 0;
+    const uint64_t carried = rate * (part_s > WRITTEN_S ? part_s : WRITTEN_S);
+    uint64_t room = rate && carried < WRITTEN_BYTES_MAX ? carried : WRITTEN_BYTES_MAX;
+    const char *why = arena_printf (&upload->arena, "without --outputs, a job returns its newest %s",
+                                    figure_bytes (room).text);
+    ARRAY (source_t *) sources = {0};
+    for (size_t i = 0; i < upload->outgoing.files.count; i++)
+        *array_add (&sources) = &upload->outgoing.files.items[i];
+    if (sources.count)
+        qsort ((void *)sources.items, sources.count, sizeof (source_t *), compare_times);
+    for (size_t i = 0; i < sources.count; i++) {
+        if (sources.items[i]->entry->size > room)
+            keep (upload, sources.items[i], why);
+        else
+            room -= sources.items[i]->entry->size;
+    }
+    array_free (&sources);
+}
+
 static int choose (upload_t *upload, int64_t now_ms, nexus_error_t *error)
 {
-    (void)now_ms;
+    const bool written = upload->order->written;
+    const char *origins = arena_printf (&upload->arena, "%s/%s", upload->space->origins, upload->name);
+    const int64_t made_ms = written ? origins_load (origins, &upload->arena).made_ms : 0;
     const record_strings_t *patterns = &upload->order->paths;
     record_strings_t *unmatched = &upload->result.unmatched;
     bool matched[256] = {false};
-    if (listing_read (upload->outgoing.dir, patterns, matched, &upload->arena, &upload->entries,
-                      error))
+    if (written ? listing_read_written (upload->outgoing.dir, patterns, upload->order->job_id, made_ms,
+                                        &upload->arena, &upload->entries, error)
+                : listing_read (upload->outgoing.dir, patterns, matched, &upload->arena,
+                                &upload->entries, error))
         return -1;
     unmatched->items = arena_alloc (&upload->arena, (patterns->count + 1) * sizeof (char *));
     for (size_t i = 0; i < patterns->count; i++)
-        if (!matched[i])
+        if (!matched[i] && !written)
             unmatched->items[unmatched->count++] = patterns->items[i];
     for (size_t i = 0; i < upload->entries.count; i++) {
         bundle_file_t *file = &upload->entries.items[i];
@@ -83,10 +123,11 @@ static int choose (upload_t *upload, int64_t now_ms, nexus_error_t *error)
                                     .kind = BUNDLE_LEFT_OUT,
                                     .text = "larger than 512 GiB: copy it from the worker"};
     }
-    origins_set_ages (arena_printf (&upload->arena, "%s/%s", upload->space->origins, upload->name),
-                      upload->outgoing.dir, upload->order, &upload->entries);
+    origins_set_ages (origins, upload->outgoing.dir, upload->order, &upload->entries);
     if (outgoing_open (&upload->outgoing, &upload->entries, error))
         return -1;
+    if (written)
+        limit_written (upload, made_ms ? now_ms - made_ms : 0);
     apply_own_limit (upload, upload->space->args->config->outputs_bytes);
     return upload->entries.count > 0;
 }

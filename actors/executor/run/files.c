@@ -173,7 +173,10 @@ void run_store_outputs (run_t *self)
     const bool is_cut_short =
         self->facts.ending == WORKER_ENDS_NOW &&
         (self->outcome != TASK_SUCCEEDED || PLANTED (SUCCESS_WITHOUT_OUTPUTS));
-    if (!self->outputs.paths.count || is_cut_short) {
+    /*  Files that nobody has named must not delay a restart or a move. */
+    const bool is_due = self->outputs.written ? self->outcome == TASK_SUCCEEDED || is_final (self)
+                                              : self->outputs.paths.count > 0;
+    if (!is_due || is_cut_short) {
         run_end (self, self->outcome);
         return;
     }

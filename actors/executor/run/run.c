@@ -121,7 +121,7 @@ static void check_invariants (const run_t *self)
     assert (stage == RUN_READY || !self->prepared);
     assert (stage == RUN_RUNNING || !self->copy.is_open);
     assert (stage < RUN_RUNNING || !self->state.preparing);
-    assert (stage != RUN_STORING || self->outputs.paths.count);
+    assert (stage != RUN_STORING || self->outputs.paths.count || self->outputs.written);
 }
 
 void run_step (run_t *self, const run_facts_t *facts, const run_event_t *event)

@@ -211,16 +211,20 @@ void run_take_files (run_t *self, const run_event_t *reply)
 
 static void follow (run_t *self, const task_order_t *order)
 {
-    const bundle_pack_t outputs = {.paths = order->spec.outputs,
-                                   .job_id = order->job_id,
-                                   .rank = order->rank,
-                                   .attempt = order->attempt};
+    bundle_pack_t outputs = {.paths = order->spec.outputs,
+                             .job_id = order->job_id,
+                             .rank = order->rank,
+                             .attempt = order->attempt};
     bundle_pack_t copies = outputs;
     copies.paths = job_checkpoint_files (&order->spec);
     copies.checkpoints = order->spec.checkpoint.keep;
     copies.known = order->checkpoint.bundle;
     copies.no_snapshots = job_skips_snapshots (&order->spec);
     copies.announce = true;
+    outputs.written =
+        !outputs.paths.count && !order->rank && order->keeps_last && job_has_outputs (&order->spec);
+    if (outputs.written)
+        outputs.paths = copies.paths;
     run_reset (self, &(task_state_t){.rank = order->rank, .attempt = order->attempt}, &outputs,
                &copies, &order->place.gpus);
     self->need = order->spec.resources;

@@ -1,6 +1,8 @@
 /*  manifest - the files on which the result of a set-up depends */
 #include "actors/executor/setup/manifest.h"
 
+#include "actors/protocol/messages/job.h"
+
 #include <dirent.h>
 #include <fcntl.h>
 #include <fnmatch.h>
@@ -18,7 +20,7 @@ typedef crypto_generichash_state digest_t;
 bool manifest_ignores (const char *path)
 {
     const char *slash = strrchr (path, '/');
-    return !strcmp (slash ? slash + 1 : path, "__pycache__") ||
+    return !strcmp (slash ? slash + 1 : path, "__pycache__") || !strcmp (path, PREPARED_FILE) ||
            !fnmatch ("task.[0-9]*.????????????????.yaml*", path, FNM_PATHNAME);
 }
 

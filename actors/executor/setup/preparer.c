@@ -575,6 +575,10 @@ static int deliver (preparer_t *self)
     if (copy_results (in_entry (self, "work"), self->dir,
                       strtoll (self->argv[ARG_KEPT_AFTER], NULL, 10), &error))
         return fail_with (self, &error);
+    if (self->setup.count) {
+        (void)usleep (10000); /* the times of files advance in steps of up to 10 ms */
+        (void)mknod (arena_printf (&self->arena, "%s/" PREPARED_FILE, self->dir), S_IFREG | 0644, 0);
+    }
     return renameat (self->entry_fd, begun, self->entry_fd, name_pin (self, true))
                ? fail_disk (self, self->entry)
                : 0;

@@ -37,7 +37,7 @@ static job_entry_t *set_phase (job_index_t *self, const char *id, int phase)
 static void take_record (job_entry_t *entry, const job_t *job)
 {
     entry->owner = job_index_hash (job->owner);
-    entry->awaits_outputs = job->spec.outputs.count > 0;
+    entry->awaits_outputs = job_has_outputs (&job->spec);
 }
 
 static void note_start (job_index_t *self, job_entry_t *entry)

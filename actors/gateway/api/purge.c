@@ -60,7 +60,7 @@ static int note_kept (call_t *call, const job_t *job, arena_t *scratch)
     record_strings_t *notes = &((purge_result_t *)call->output)->on_workers;
     task_t *tasks = NULL;
     size_t count = 0;
-    if (job->spec.outputs.count &&
+    if (job_has_outputs (&job->spec) &&
         ledger_list_tasks (call->txn, job->id, scratch, &tasks, &count, &call->error))
         return -1;
     for (const task_t *task = tasks; count--; task++)

@@ -268,7 +268,8 @@ RECORD_DECLARE (bundle_unpacked, BUNDLE_UNPACKED)
     F (BOOL, only_model, _, .since = 4, .doc = "With ended: nothing is copied unless there is a new model.") \
     F (UINT, model_wanted, _, .since = 4, .doc = "With checkpoints: the last request for a fresh model that the rank has got ...") \
     F (INT, wanted_ms, _, .since = 4, .unit = "ms since 1970", .doc = "... and when.") \
-    F (BOOL, has_failed, _, .since = 5, .doc = "With ended: the rank starts again, unless its job is stopped first. So the newest model is copied if that is quick.")
+    F (BOOL, has_failed, _, .since = 5, .doc = "With ended: the rank starts again, unless its job is stopped first. So the newest model is copied if that is quick.") \
+    F (BOOL, written, _, .since = 7, .doc = "The job names no outputs: send all that its program has written. paths are its checkpoints, which travel too.")
 RECORD_DECLARE (bundle_pack, BUNDLE_PACK)
 
 #define BUNDLE_PACKED(F) \

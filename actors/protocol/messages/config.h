@@ -50,7 +50,7 @@ RECORD_DECLARE (output_config, OUTPUT_CONFIG)
 #define FILES_CONFIG(F) \
     F (UINT, bytes_max, _, .name = "size", .def = "1TiB", .min = 1048576, .unit = "bytes", .doc = "Limit for the files and outputs of all jobs together. They also leave a reserve on the disk.") \
     F (UINT, job_bytes, _, .name = "job_size", .def = "512GiB", .unit = "bytes", .doc = "Limit for the files that travel with one job.") \
-    F (UINT, keep_ms, _, .name = "keep", .def = "7d", .min = 1000, .max = 31536000000, .unit = "ms", .doc = "How long they are kept after the end of the last job that used them.") \
+    F (UINT, keep_ms, _, .name = "keep", .def = "7d", .min = 1000, .max = 31536000000, .unit = "ms", .doc = "How long the submitted files of a job are kept after its end. Outputs, models and checkpoints stay until a purge.") \
     F (UINT, bytes_per_second, _, .name = "bandwidth", .def = "8GiB", .min = 1048576, .max = 10485760000, .unit = "bytes", .doc = "What other nodes may read from this master, per second.") \
     F (UINT, checkpoint_bytes, _, .name = "checkpoints", .def = "1TiB", .unit = "bytes", .doc = "Limit for the copies of the checkpoints of all jobs together. One rank may use half of it. 0: none are kept.")
 RECORD_DECLARE (files_config, FILES_CONFIG)

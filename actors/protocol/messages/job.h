@@ -74,6 +74,8 @@ RECORD_ENUM (non_finite_policy, NON_FINITE_POLICIES)
     F (BOOL, int2, _, .since = 5, .doc = "With the codec int4: the codec is int2. gRPC and stored jobs say it in this way. JSON names int2 in codec instead.")
 RECORD_DECLARE (aggregation, AGGREGATION)
 
+/*  In a rank's own directory, it is newer than all results of the setup command. */
+#define PREPARED_FILE ".nexus-prepared"
 #define CHECKPOINT_FOLDER "checkpoints" /* in a rank's own directory */
 #define CHECKPOINT(F) \
     F (STRING, dir, _, .max = 1024, .doc = "Directory in which the job gets a folder for its checkpoints; empty: checkpoints/ in the rank's own directory.") \
@@ -133,7 +135,7 @@ RECORD_DECLARE (diloco_options, DILOCO_OPTIONS)
     F (MAP, labels, _, .max = 64, .doc = "Free text for users and programs. See also launch.") \
     F (STRINGS, files, _, .max = 256, .since = 1, .doc = "Files and folders that travel with the job, relative to the job file. Each rank finds them in its working directory.") \
     F (KEY, bundle, _, .since = 1, .doc = "The name of the stored files. `nexus job submit` sets it after it has sent the files. Viewers do not see it, because it is enough to read the files.") \
-    F (STRINGS, outputs, _, .max = 256, .since = 1, .doc = "Files, folders or shell patterns, relative to the working directory. They are stored on the masters when a rank ends. Not with workdir.") \
+    F (STRINGS, outputs, _, .max = 256, .since = 1, .doc = "Files, folders or shell patterns, relative to the working directory. They are stored on the masters when a rank ends. Empty: what rank 0 has written, at the end of the job. Not with workdir.") \
     F (ENUM, launch, launch_style, .def = "plain", .since = 1, .doc = "torchrun: the ranks get the variables of PyTorch's torchrun, and restart together. They run at one site, unless the label backend is nexus.") \
     F (STRING, requirements, _, .since = 2, .max = 1024, .doc = "A requirements.txt or pyproject.toml among the files. Each worker builds a virtual environment from it, in which the ranks run.") \
     F (STRINGS, setup, _, .flags = RECORD_COMMAND, .since = 2, .max = 256, .doc = "A command that each worker runs once before the ranks, for example a download. Written as command is.") \
@@ -161,6 +163,12 @@ RECORD_DECLARE (job_spec, JOB_SPEC)
 static inline bool job_is_resumed (const job_spec_t *spec)
 {
     return spec->resume && *spec->resume;
+}
+
+/*  Returns true if the masters store files that the job has written. */
+static inline bool job_has_outputs (const job_spec_t *spec)
+{
+    return !(spec->workdir && *spec->workdir);
 }
 
 /*  Returns true if ranks join and leave while the others run (gang.h). */

@@ -38,7 +38,7 @@ RECORD_DECLARE (saved_model, SAVED_MODEL)
 
 #define MODEL_LIST(F) \
     F (RECORDS, models, saved_model, .since = 4, .max = MODELS_MAX, .doc = "The models that the masters have, the newest last.") \
-    F (RECORDS, dropped, saved_model, .since = 4, .max = MODELS_MAX, .doc = "The last ones that were dropped to make room, or after files.keep.") \
+    F (RECORDS, dropped, saved_model, .since = 4, .max = MODELS_MAX, .doc = "The last ones that were dropped to make room.") \
     F (STRING, why_dropped, _, .since = 4, .max = 300, .doc = "When and why that last happened; empty: never.") \
     F (STRING, note, _, .since = 4, .max = 500, .doc = "Why the job has no model, or gets no newer one; else empty.") \
     F (BOOL, ended, _, .since = 4, .doc = "The job has ended, so no model follows.") \

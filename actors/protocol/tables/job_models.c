@@ -134,7 +134,7 @@ void job_models_drop (job_models_t *self, size_t index, arena_t *arena)
     remove_model (self, index);
 }
 
-enum { EARLIER_OF_ENDED, EARLIER_OF_RUNNING, REST_OF_ENDED, GROUPS };
+enum { EARLIER_OF_ENDED, EARLIER_OF_RUNNING, GROUPS };
 
 typedef struct {
     model_drop_t drop;
@@ -148,22 +148,15 @@ static void list_spares (const job_models_t *row, int64_t clock_ms, spares_t *sp
 {
     if (row->emptied)
         return;
-    spare_t rest = {{.job_id = row->job_id}, REST_OF_ENDED, row->ended_clock_ms, row->own_bytes};
-    for (size_t i = 0; i < row->models.count; i++) {
+    for (size_t i = 0; i + 1 < row->models.count; i++) {
         const saved_model_t *model = &row->models.items[i];
         const int held = model->held_clock_ms > clock_ms ? GROUPS : 0;
-        rest.group = held ? REST_OF_ENDED + GROUPS : rest.group;
-        if (i + 1 == row->models.count)
-            rest.bytes += model->stored_bytes;
-        else
-            *array_add (spares) =
-                (spare_t){{row->job_id, model->bundle},
-                          held + (row->ended_clock_ms ? EARLIER_OF_ENDED : EARLIER_OF_RUNNING),
-                          model->saved_ms,
-                          model->stored_bytes};
+        *array_add (spares) =
+            (spare_t){{row->job_id, model->bundle},
+                      held + (row->ended_clock_ms ? EARLIER_OF_ENDED : EARLIER_OF_RUNNING),
+                      model->saved_ms,
+                      model->stored_bytes};
     }
-    if (row->ended_clock_ms)
-        *array_add (spares) = rest;
 }
 
 static int compare_spares (const void *a, const void *b)

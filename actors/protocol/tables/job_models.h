@@ -4,9 +4,9 @@
 
     - Thinning. A job keeps MODELS_KEPT models: the newest, and others that are further apart the older
       they are. One that is being downloaded stays in addition.
-    - Room. What no running job needs gives way when the masters would refuse a chunk. First go the
-      earlier models of ended jobs, then those of running jobs, and then all that is left of an ended
-      job. In each group the oldest goes first. What is being downloaded goes last.
+    - Room. Earlier models give way when the masters would refuse a chunk: first those of ended jobs, then those
+      of running jobs. In each group the oldest goes first. What is being downloaded goes last. The newest model
+      and the checkpoints of a job stay until a purge.
 
     The functions are pure, except those that take a transaction. Ids: 1060-1069.
 */
@@ -48,7 +48,7 @@ RECORD_DECLARE (hold_model, HOLD_MODEL)
 
 #define MODEL_DROP(F) \
     F (STRING, job_id, _, .since = 4, .max = 63, .doc = "The job.") \
-    F (KEY, bundle, _, .since = 4, .doc = "Of one of its earlier models. Zero: all that is left of the ended job.")
+    F (KEY, bundle, _, .since = 4, .doc = "Of one of its earlier models. Zero, from a master before 0.7.0: all that is left of the ended job.")
 RECORD_DECLARE (model_drop, MODEL_DROP)
 
 #define DROP_MODELS(F) \

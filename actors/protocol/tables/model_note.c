@@ -35,7 +35,8 @@ static const char *explain_refusal (const job_state_t *state, arena_t *arena)
             return arena_printf (arena, "the newest checkpoint is not on the masters:%s",
                                  strchr (refusal, ':') + 1);
         if (strstr (task->checkpoint.left_out, GROUP_FOLDER))
-            return "the masters have no room for the newest checkpoint: raise files.checkpoints";
+            return "the masters have no room for the newest checkpoint: raise files.checkpoints, or "
+                   "free it with nexus job purge";
     }
     return NULL;
 }

@@ -613,7 +613,7 @@ class AsyncSubmittedJob:
                 files.append(file)
         has_model = detail.models.models and detail.models.ended and detail.job.phase != "succeeded" and rank is None
         if not files and not has_model:
-            raise NotFound(f"job {self.id} has kept no files; {missing or 'outputs=[...] says which it keeps'}{place}")
+            raise NotFound(f"job {self.id} has kept no files; {missing or 'rank 0 has stored none'}{place}")
         if missing:
             logger.warning("%s%s", missing, place)
         paths = await download.download(self._connection, files, Path(directory))

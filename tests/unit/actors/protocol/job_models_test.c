@@ -118,18 +118,18 @@ static void test_what_gives_way (void **state)
         add (&rows[0], i, 0);
         add (&rows[1], 10 + i, 0);
     }
-    assert_int_equal (job_models_count_spare (rows, 3), 57);
+    assert_int_equal (job_models_count_spare (rows, 3), 40);
     assert_string_equal (choose (rows, 3, 0), "ended:11");
     assert_string_equal (choose (rows, 3, 21), "ended:11 ended:12 runs:1");
-    assert_string_equal (choose (rows, 3, 1000), "ended:11 ended:12 runs:1 runs:2 own:0 ended:0");
+    assert_string_equal (choose (rows, 3, 1000), "ended:11 ended:12 runs:1 runs:2");
     rows[1].models.items[0].held_clock_ms = 51;
-    assert_string_equal (choose (rows, 3, 1000), "ended:12 runs:1 runs:2 own:0");
+    assert_string_equal (choose (rows, 3, 1000), "ended:12 runs:1 runs:2");
     job_models_drop (&rows[1], 1, &arena);
     assert_int_equal (rows[1].dropped.items[0].progress, 12);
     assert_string_equal (choose (&rows[1], 1, 1000), "ended:11");
     job_models_drop (&rows[0], 0, &arena);
     job_models_drop (&rows[0], 0, &arena);
-    rows[1].emptied = rows[2].emptied = true;
+    job_models_drop (&rows[1], 0, &arena);
     assert_string_equal (choose (rows, 3, 1000), "");
 }
 
