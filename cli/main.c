@@ -94,6 +94,7 @@ const command_t *const commands[] = {
     &command_worker_paths,
     &command_worker_drain,
     &command_worker_undrain,
+    &command_worker_trust,
     &command_worker_status,
     &command_worker_pause,
     &command_worker_resume,

@@ -158,6 +158,7 @@ bool reporter_send (reporter_t *self, context_t *ctx, leaving_t leaving)
         .release = RELEASE,
         .unsent_logs = self->unsent_logs,
         .leaving = (int)leaving,
+        .stops = local_ranks_tasks (self->ranks)->closing,
         .restart_ms = self->restart_ms,
         .load = args->load ? args->load () : 0};
     out.protection.paused = self->orders->pause != OWNER_PAUSE_NONE;

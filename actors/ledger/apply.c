@@ -39,6 +39,7 @@ static const struct {
     {&expire_mark_record, apply_expire_mark},
     {&note_scaling_record, apply_note_scaling},
     {&remove_worker_record, apply_remove_worker},
+    {&trust_worker_record, apply_trust_worker},
     {&ask_rotation_record, apply_ask_rotation},
     {&offer_key_record, apply_offer_key},
     {&retire_key_record, apply_retire_key},

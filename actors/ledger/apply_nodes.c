@@ -363,7 +363,7 @@ static int check_replacement (application_t *self, const add_worker_t *command)
     return why ? worker_refuse_name (command->worker.name, why, self->error) : 1;
 }
 
-static int spend_token (application_t *self, const add_worker_t *command)
+static int spend_token (application_t *self, const add_worker_t *command, bool *ret_is_guest)
 {
     join_token_entry_t token;
     if (!application_get (self, LEDGER_TOKENS, ledger_key_node (&command->token), &token))
@@ -379,6 +379,11 @@ static int spend_token (application_t *self, const add_worker_t *command)
     if (*token.site && strcmp (token.site, command->worker.site))
         return nexus_error_set (self->error, NEXUS_DENIED, "the join token is for site \"%s\"",
                                 token.site);
+    if (*token.name && strcmp (token.name, command->worker.name))
+        return nexus_error_set (self->error, NEXUS_DENIED,
+                                "the join token is for the worker \"%s\": give --name %s", token.name,
+                                token.name);
+    *ret_is_guest = token.guest;
     /*  A token without uses stays until it expires: the new worker is still connected with it and
         waits for the answer, and the next one gets a reason. */
     token.uses--;
@@ -481,7 +486,7 @@ int apply_add_worker (application_t *self, const void *body)
                                 "): remove one, or increase max_workers in the configuration of "
                                 "the masters",
                                 command->workers_max);
-    if (spend_token (self, command))
+    if (spend_token (self, command, &worker.guest))
         return -1;
     if (replaces &&
         application_get (self, LEDGER_WORKERS, ledger_key_node (&command->replaces), &former)) {
@@ -506,6 +511,32 @@ static int no_worker (application_t *self, const char *name)
     return self->fatal ? -1
                        : nexus_error_set (self->error, NEXUS_NOT_FOUND,
                                           "there is no worker \"%.63s\"", name);
+}
+
+int apply_trust_worker (application_t *self, const void *body)
+{
+    const trust_worker_t *command = body;
+    worker_t worker;
+    if (!application_get (self, LEDGER_WORKERS, ledger_key_node (&command->worker), &worker))
+        return self->fatal ? -1
+                           : nexus_error_set (self->error, NEXUS_NOT_FOUND, "the worker was removed");
+    const record_strings_t users = worker.trusted_by;
+    if (!worker.guest || record_strings_has (&users, command->user))
+        return 0;
+    const char **items = arena_alloc (&self->arena, (users.count + 1) * sizeof (*items));
+    if (!items || users.count == TRUSTING_USERS_MAX)
+        return nexus_error_set (self->error, NEXUS_EXHAUSTED,
+                                "at most %d users may trust a guest: let it join with nexus worker "
+                                "token instead",
+                                TRUSTING_USERS_MAX);
+    for (size_t i = 0; i < users.count; i++)
+        items[i] = users.items[i];
+    items[users.count] = command->user;
+    worker.trusted_by = (record_strings_t){items, users.count + 1};
+    application_put (self, LEDGER_WORKERS, ledger_key_node (&worker.key), &worker_record, &worker);
+    application_add_event (self, EVENT_WORKER, worker.name, -1, "trusted",
+                           arena_printf (&self->arena, "it may get the secrets of %s", command->user));
+    return 0;
 }
 
 /*  Takes over what the registry reports: the worker's resources, and whether it is silent. */

@@ -41,6 +41,7 @@ int apply_advance_departures (application_t *self, const void *body);
 int apply_expire_mark (application_t *self, const void *body);
 int apply_note_scaling (application_t *self, const void *body);
 int apply_remove_worker (application_t *self, const void *body);
+int apply_trust_worker (application_t *self, const void *body);
 int apply_ask_rotation (application_t *self, const void *body);
 int apply_offer_key (application_t *self, const void *body);
 int apply_retire_key (application_t *self, const void *body);

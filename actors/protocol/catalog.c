@@ -258,6 +258,7 @@ static const catalog_entry_t command_entries[] = {
     {&want_model_record, 0},
     {&hold_model_record, 0},
     {&drop_models_record, 0},
+    {&trust_worker_record, 0},
 };
 
 const catalog_t command_catalog = {command_entries,

@@ -552,6 +552,13 @@ static bool is_rekeying (const worker_monitor_t *self, member_t *member, int64_t
                liveness_limit_ns (&member->liveness, &self->lost_after) + MS_TO_NS (RECONNECT_MS);
 }
 
+static const char *explain_silence (const member_t *member)
+{
+    if (member->report && ((const worker_report_t *)member->report->body)->stops)
+        return STOPPED_REASON;
+    return member->liveness.broken_ns ? "its connection broke" : "it sends no heartbeats";
+}
+
 static void check_worker (worker_monitor_t *self, context_t *ctx, member_t *member)
 {
     const liveness_t *liveness = &member->liveness;
@@ -577,8 +584,7 @@ static void check_worker (worker_monitor_t *self, context_t *ctx, member_t *memb
     else if (self->unreachable_ms && !is_leaving (member) && is_in_outage (self, member, site))
         set_unreachable (self, ctx, member);
     else
-        set_lost (ctx, member,
-                  liveness->broken_ns ? "its connection broke" : "it sends no heartbeats");
+        set_lost (ctx, member, explain_silence (member));
 }
 
 void worker_monitor_check (worker_monitor_t *self, context_t *ctx)

@@ -72,6 +72,7 @@ extern const command_t command_worker_paths;
 extern const command_t command_scaling;
 extern const command_t command_worker_drain;
 extern const command_t command_worker_undrain;
+extern const command_t command_worker_trust;
 extern const command_t command_worker_status;
 extern const command_t command_worker_pause;
 extern const command_t command_worker_resume;

@@ -1,4 +1,5 @@
 /*  job - nexus job list, show, watch */
+#include "actors/protocol/rules/consent.h"
 #include "actors/protocol/rules/gpu_range.h"
 #include "actors/protocol/rules/preparation.h"
 #include "actors/protocol/rules/resize.h"
@@ -465,6 +466,13 @@ static void print_cost (const cost_info_t *cost, bool ended)
     putchar ('\n');
 }
 
+static bool has_stored_outputs (const job_detail_t *detail)
+{
+    const task_t *first = detail->tasks.items;
+    return detail->tasks.count && first->runs.count &&
+           !record_key_is_zero (&first->runs.items[first->runs.count - 1].outputs);
+}
+
 static void print_job (const job_detail_t *detail, const usage_report_t *usage,
                        const site_list_t *sites, const job_throughput_t *throughput)
 {
@@ -496,8 +504,8 @@ static void print_job (const job_detail_t *detail, const usage_report_t *usage,
         printable_print (stdout, "%-11s%s\n", "Packages", job->spec.requirements);
     print_command ("Setup", &job->spec.setup);
     print_names ("Secrets", &job->spec.secrets);
-    if (job->spec.outputs.count) {
-        printf ("%-11s", "Outputs");
+    if (job->spec.outputs.count || has_stored_outputs (detail)) {
+        printf ("%-11s%s", "Outputs", job->spec.outputs.count ? "" : "what rank 0 has written");
         for (size_t i = 0; i < job->spec.outputs.count; i++)
             printable_print (stdout, "%s%s", i ? ", " : "", job->spec.outputs.items[i]);
         if (job->purged_ms)
@@ -551,6 +559,20 @@ static job_profile_t fetch_profile (client_t *client, const job_t *job, arena_t 
     return profile;
 }
 
+/*  A job that waits has this in its reason. One that runs would just not grow. */
+static void print_guests (client_t *client, const job_t *job, arena_t *arena)
+{
+    worker_list_t list;
+    if (!job->spec.secrets.count || !job->spec.gang.elastic || job->phase != JOB_RUNNING ||
+        client_fetch (client, "/api/v1/workers", NULL, &worker_list_record, arena, &list, NULL))
+        return;
+    for (size_t i = 0; i < list.workers.count; i++) {
+        const worker_t *worker = &list.workers.items[i].worker;
+        if (worker->state == WORKER_ACTIVE && consent_find (worker, job) == CONSENT_GUEST)
+            printable_print (stdout, "%-11s%s\n", "Unused", consent_explain (worker, job, arena));
+    }
+}
+
 static int show_job (client_t *client, const char *path)
 {
     enum { CHANGES_SHOWN = 12, RANKS_SHOWN = 8 };
@@ -567,6 +589,7 @@ static int show_job (client_t *client, const char *path)
         const site_list_t sites = job_links_fetch (client, &detail, &arena);
         profile = fetch_profile (client, &detail.job, &arena);
         print_job (&detail, &usage, &sites, &profile.throughput);
+        print_guests (client, &detail.job, &arena);
     }
     if (rc == 0 && job_has_vacancies (&detail.job.spec)) {
         event_list_t changes = membership_fetch_changes (client, detail.job.id, &arena);

@@ -23,6 +23,7 @@
 enum { LOOKUP_MS = 10000, CONNECT_MS = 1500, RESTART_MS = 30000 };
 
 static const option_t options_table[] = {
+    {"name", 'n', "NAME", .refuses_empty = true, .doc = "Let one machine join with the line, under this name."},
     {"uses", 'u', "N", .def = "20", .min = 1, .max = 100000, .doc = "Let N machines join with the line."},
     {"valid", 0, "SECONDS", .def = "24h", .min = 1, .max = 31536000, .is_time = true,
      .doc = "Let the line expire after this time. Machines that have joined stay."},
@@ -150,8 +151,11 @@ static void explain_full_jobs (invite_t *self)
 static int print_line (invite_t *self, nexus_error_t *error)
 {
     join_token_t token;
-    const join_token_request_t request = {.uses = options_number (self->options, "uses"),
+    const char *name = options_text (self->options, "name");
+    const join_token_request_t request = {.uses = name ? 1 : options_number (self->options, "uses"),
                                           .site = "",
+                                          .guest = true,
+                                          .name = name ? name : "",
                                           .valid_ms = (uint64_t)options_time_ms (self->options, "valid")};
     if (install_line_await (self->client, error))
         return -1;
@@ -168,9 +172,9 @@ static int print_line (invite_t *self, nexus_error_t *error)
     explain_full_jobs (self);
     (void)fprintf (stderr,
                    "\nSend this line to your friends. It needs Linux or WSL2 with curl and python3, and no root.\n"
-                   "Keep it secret: until %s, %" PRIu64 " machines can join with it, and read the data of your "
-                   "jobs.\n\n",
-                   end, request.uses);
+                   "Keep it secret: until %s, %" PRIu64 " machine%s can join with it, and read the data of your "
+                   "jobs.\nJobs with secrets need: nexus worker trust %s\n\n",
+                   end, request.uses, request.uses == 1 ? "" : "s", name ? name : "NAME");
     char *text = join_token_text (&token);
     command_hide_output ();
     command_created ("a line", "which is lost, because it is secret and not shown here; create another one");
@@ -184,6 +188,11 @@ static int run (options_t *options)
 {
     nexus_error_t error;
     invite_t self = {.options = options};
+    const char *name = options_text (options, "name");
+    if (name && (strlen (name) > 63 || !worker_name_check (name)))
+        return command_fail_usage ("--name: expected up to 63 letters, digits, '.', '_' and '-'");
+    if (name && options_source (options, "uses") != OPTION_DEFAULT)
+        return command_fail_usage ("a line with --name is for one machine: leave out --uses");
     const int rc = client_find_cluster (options, &self.access, &error) ||
                    !(self.client = client_new (options, &error)) || read_address (&self, &error) ||
                    open_cluster (&self, &error) || print_line (&self, &error);
@@ -199,7 +208,7 @@ const command_t command_invite = {
     .summary = "Print the line with which other machines join",
     .details = "HOST is the name or the address at which they reach the master, by default at port 7443. Leave it out "
                "if the cluster is open already. The line installs Nexus from the master, and runs an isolated "
-               "worker.\n\n"
+               "worker. That is a guest, and gets no secrets before nexus worker trust.\n\n"
                "A cluster of nexus up is closed to other machines until this command opens it. It then keeps only the "
                "master m1, and stays open after a restart. Its jobs run on. To correct the address, repeat the "
                "command.",

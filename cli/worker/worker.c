@@ -1,4 +1,4 @@
-/*  worker - nexus worker list, drain, undrain, remove */
+/*  worker - nexus worker list, drain, undrain, trust, remove */
 #include "actors/protocol/messages/rotation.h"
 #include "actors/protocol/rules/release_gap.h"
 #include "cli/client/printable.h"
@@ -54,6 +54,14 @@ static const char *find_reason (const worker_status_t *status)
     return *worker->reason ? worker->reason : find_lack (worker);
 }
 
+/*  For the scheduler and the API, a worker that was stopped is lost. */
+static const char *name_state (const worker_t *worker)
+{
+    return worker->state == WORKER_LOST && !strcmp (worker->reason, STOPPED_REASON)
+               ? "stopped"
+               : record_choice_name (&worker_state_choices, worker->state);
+}
+
 /*  Returns the labels as nexus worker --labels takes them. */
 static const char *join_labels (const worker_t *worker, arena_t *arena)
 {
@@ -78,7 +86,9 @@ static void print_workers (const void *value)
     for (size_t i = 0; i < list->workers.count; i++) {
         const worker_status_t *status = &list->workers.items[i];
         const resources_t *resources = &status->worker.resources;
-        table_record (table, &worker_record, &status->worker);
+        table_cell (table, "%s", status->worker.name);
+        table_cell (table, "%s", status->worker.site);
+        table_cell (table, "%s", name_state (&status->worker));
         table_cell (table, "%s", status->alive ? "yes" : "no");
         table_cell (table, "%g", resources->cpu);
         table_cell (table, "%s", resources->memory ? figure_bytes (resources->memory).text : "");
@@ -176,9 +186,14 @@ static void print_worker (const worker_status_t *status, const worker_terms_t *t
     for (size_t i = 0; i < worker->labels.count; i++)
         printable_print (stdout, "%-11s%s=%s\n", i ? "" : "Labels", worker->labels.items[i].key,
                          worker->labels.items[i].value);
-    printable_print (stdout, "%-11s%s%s%s%s\n", "State",
-                     record_choice_name (&worker_state_choices, worker->state), *reason ? " (" : "",
+    printable_print (stdout, "%-11s%s%s%s%s\n", "State", name_state (worker), *reason ? " (" : "",
                      reason, *reason ? ")" : "");
+    if (worker->guest) {
+        printf ("%-11sit gets %s", "Guest", worker->trusted_by.count ? "the secrets of" : "no secrets");
+        for (size_t i = 0; i < worker->trusted_by.count; i++)
+            printable_print (stdout, "%s %s", i ? "," : "", worker->trusted_by.items[i]);
+        putchar ('\n');
+    }
     print_drain (&worker->drain_wait);
     print_mark (worker);
     if (worker->ephemeral)
@@ -300,6 +315,19 @@ static int run_undrain (options_t *options)
                        options_argument (options, 0));
 }
 
+static void print_trust (const void *value)
+{
+    const worker_t *worker = value;
+    printable_print (stdout, "%s %s your jobs with secrets\n", worker->name,
+                     worker->guest ? "now gets" : "is no guest, so it already gets");
+}
+
+static int run_trust (options_t *options)
+{
+    return client_run (options, "{}", &worker_record, print_trust, "/api/v1/workers/{}/trust",
+                       options_argument (options, 0));
+}
+
 static int run_remove (options_t *options)
 {
     return take_away (options, "/api/v1/workers/{}/remove",
@@ -344,6 +372,16 @@ const command_t command_worker_undrain = {
     .example = "nexus worker undrain w3",
     .options = undrain_options,
     .run = run_undrain,
+};
+const command_t command_worker_trust = {
+    .name = "worker trust",
+    .arguments = "NAME",
+    .summary = "Let a guest get your jobs with secrets",
+    .details = "A guest is a machine that has joined by nexus invite. Its owner can read the secrets "
+               "of the jobs that run there. Your trust holds until the worker is removed.",
+    .example = "nexus worker trust ann",
+    .options = undrain_options,
+    .run = run_trust,
 };
 const command_t command_worker_remove = {
     .name = "worker remove",

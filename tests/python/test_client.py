@@ -82,6 +82,7 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
     ("get_scaling", lambda _: {}, lambda a, _: a.omitted_jobs == 0),
     ("drain_worker", lambda _: dict(worker_id="w2", reason="new disk"), lambda a, _: a.name == "w2"),
     ("undrain_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.name == "w2"),
+    ("trust_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.name == "w2" and not a.guest),
     ("restart_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.name == "w2" and a.version and not a.failure),
     ("rotate_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.name == "w2" and a.rotations_wanted > 0),
     ("rotate_workers", lambda _: {}, lambda a, _: [w.name for w in a.workers if w.rotations_wanted] == ["w1", "w2"]),

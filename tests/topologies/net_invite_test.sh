@@ -66,8 +66,28 @@ foreign=$(grep -E 'lib(zmq|gnutls|curl)' "/proc/$(cat "$work/homes/ann/.local/sh
 start_training 4
 advances 90
 
-echo "== a machine with the same host name, which cannot install"
+echo "== a guest gets a secret only from a user that trusts it"
 admin job stop "$job"
+echo dummy-key | admin secret set KEY
+job=$(admin job submit --secret KEY --site net-198-51-100-12 --json -- sh -c 'printenv KEY | wc -c' | field id)
+until_true 60 "the reason" expect 0 "until you run: nexus worker trust ann" admin job show "$job"
+admin worker trust ann
+until_true 60 "the secret" expect 0 "10$" admin job logs "$job"
+expect 0 "^Guest +it gets no secrets" admin worker show bob
+
+echo "== a line for one friend, who leaves with Ctrl-C"
+expect 73 "there is a worker ann already" admin invite --name ann
+named=$(admin invite --name eve 2>/dev/null)
+add_private router-ann eve 192.168.1.20
+expect 77 "is for the worker \"eve\"" on eve sh -c "$named --name other"
+paste_on eve "$named"
+await_workers eve
+expect 77 "used up" on bob sh -c "$named --name other"
+stop_process TERM "$(cat "$work/homes/eve/.local/share/nexus/$(hostname -s)/node.lock")"
+until_true 60 "eve has left" expect 0 "^eve +[^ ]+ +stopped " admin worker list
+admin worker remove eve
+
+echo "== a machine with the same host name, which cannot install"
 /usr/bin/python3 "$root/tests/topologies/wheels.py" "$work/wheels" tool 1
 printf '# /// script\n# dependencies = ["tool"]\n# ///\nimport time, tool, nexus\ntime.sleep(600)\n' >"$work/needs.py"
 for friend in ann bob; do admin worker drain $friend; done

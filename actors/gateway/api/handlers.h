@@ -37,6 +37,7 @@ int api_get_worker (call_t *call);
 int api_list_paths (call_t *call);
 int api_drain_worker (call_t *call);
 int api_undrain_worker (call_t *call);
+int api_trust_worker (call_t *call);
 int api_remove_worker (call_t *call);
 int api_restart_worker (call_t *call);
 int api_rotate_worker (call_t *call);

@@ -2,6 +2,7 @@
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/roots.h"
 #include "actors/gateway/api/site_hints.h"
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/messages/enrolment.h"
 
 #include <stdlib.h>
@@ -33,6 +34,8 @@ static int add_join_token (call_t *call)
     add_join_token_t command = {.token = {.key = request->key,
                                           .site = request->site,
                                           .uses = request->uses,
+                                          .guest = request->guest,
+                                          .name = request->name,
                                           .not_after_ms = context_wall_ms (call->ctx) + valid_ms,
                                           .not_after_clock_ms = view->clock_ms + valid_ms}};
     const cluster_root_t *root = call_current_root (call);
@@ -40,6 +43,29 @@ static int add_join_token (call_t *call)
         return -1;
     command.token.root = root->public_key;
     return call_propose (call, &add_join_token_record, &command, show_token);
+}
+
+/*  An older master would drop these fields, and give a guest the secrets. */
+static int check_invitation (call_t *call, const join_token_request_t *request)
+{
+    worker_t worker;
+    if ((request->guest || *request->name) &&
+        ledger_number (call->txn, LEDGER_CLUSTER_VERSION) < CLUSTER_VERSION_0_7)
+        return nexus_error_set (&call->error, NEXUS_UNAVAILABLE,
+                                "an invitation needs release 0.7.0 on all masters: upgrade them, "
+                                "or ask again");
+    if (!*request->name)
+        return 0;
+    if (!worker_name_check (request->name))
+        return nexus_error_set (&call->error, NEXUS_INVALID,
+                                "name: expected letters, digits, '.', '_' and '-'");
+    const int found =
+        ledger_find_worker (call->txn, request->name, &call->arena, &worker, &call->error);
+    return found <= 0 ? found
+                      : nexus_error_set (&call->error, NEXUS_EXISTS,
+                                         "there is a worker %s already: choose another name, or "
+                                         "first run nexus worker remove %s",
+                                         request->name, request->name);
 }
 
 int api_create_join_token (call_t *call)
@@ -55,7 +81,8 @@ int api_create_join_token (call_t *call)
                                 "most an hour; an admin may add others",
                                 call->request->user);
     const char *site = request->site;
-    if (call_check_sites (call, &(record_strings_t){&site, *site ? 1 : 0}))
+    if (call_check_sites (call, &(record_strings_t){&site, *site ? 1 : 0}) ||
+        check_invitation (call, request))
         return -1;
     return call_ask_view (call, "", add_join_token);
 }
@@ -139,6 +166,8 @@ static int check_token (call_t *call)
             return -1;
         if (find_free_name (call, request->name, &enrolment->name))
             return -1;
+        if (*token.name && *request->name)
+            enrolment->name = token.name;
         return describe_cluster (call, &token.root);
     }
     return nexus_error_set (&call->error, NEXUS_DENIED,

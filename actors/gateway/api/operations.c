@@ -132,6 +132,8 @@ const operation_t operations[] = {
       &drain_request_record, &worker_record, CONTINUES | AT_SITES, "Take a worker out of service: its work moves to other workers; with wait: its jobs may finish first" },
     { "undrainWorker", "POST /api/v1/workers/{worker_id}/undrain", "workers", API_OPERATOR, api_undrain_worker,
       &worker_name_record, &worker_record, CONTINUES | AT_SITES, "Return a worker to service" },
+    { "trustWorker", "POST /api/v1/workers/{worker_id}/trust", "workers", API_SUBMITTER, api_trust_worker,
+      &worker_name_record, &worker_record, CONTINUES | AT_SITES, "Let a guest get your jobs with secrets" },
     { "restartWorker", "POST /api/v1/workers/{worker_id}/restart", "workers", API_OPERATOR, api_restart_worker,
       &restart_request_record, &restart_result_record, RECORDED | AT_SITES, "Restart a worker with the program that is installed now, and keep its ranks; answers when it is back" },
     { "rotateWorker", "POST /api/v1/workers/{worker_id}/rotate", "workers", API_OPERATOR, api_rotate_worker,

@@ -1,4 +1,4 @@
-/*  workers - the operations that list, drain and remove workers */
+/*  workers - the operations that list, drain, trust and remove workers */
 #include "actors/gateway/api/handlers.h"
 
 #include "actors/gateway/api/users.h"
@@ -205,7 +205,7 @@ int api_drain_worker (call_t *call)
     return call_propose (call, &set_worker_record, &command, show_drained);
 }
 
-static int show_undrained (call_t *call)
+static int show_named (call_t *call)
 {
     return call_find_worker (call, ((const worker_name_t *)call->input)->worker_id, call->output);
 }
@@ -229,7 +229,20 @@ int api_undrain_worker (call_t *call)
             record_choice_name (&worker_state_choices, worker->state));
     worker->state = WORKER_ACTIVE;
     worker->reason = "";
-    return call_propose (call, &set_worker_record, &command, show_undrained);
+    return call_propose (call, &set_worker_record, &command, show_named);
+}
+
+/*  ---- guests ---------------------------------------------------------------------- */
+
+int api_trust_worker (call_t *call)
+{
+    worker_t worker;
+    if (find_managed (call, ((const worker_name_t *)call->input)->worker_id, &worker))
+        return -1;
+    if (!worker.guest) /* also in a cluster whose masters do not all know the command */
+        return show_named (call);
+    const trust_worker_t command = {worker.key, user_name (call->request->user)};
+    return call_propose (call, &trust_worker_record, &command, show_named);
 }
 
 /*  ---- removal --------------------------------------------------------------------- */

@@ -490,7 +490,9 @@ RECORD_DECLARE (remove_request, REMOVE_REQUEST)
     F (KEY, key, _, .flags = RECORD_REQUIRED, .doc = "Public key of the token.") \
     F (STRING, site, _, .max = 63, .doc = "Site that its bearers join; empty: any.") \
     F (UINT, uses, _, .def = "1", .min = 1, .max = 100000, .doc = "Nodes that may join with it.") \
-    F (UINT, valid_ms, _, .name = "valid", .def = "1h", .min = 1000, .max = 31536000000, .unit = "ms", .doc = "How long it holds.")
+    F (UINT, valid_ms, _, .name = "valid", .def = "1h", .min = 1000, .max = 31536000000, .unit = "ms", .doc = "How long it holds.") \
+    F (BOOL, guest, _, .since = 7, .doc = "Its bearers join as guests, which get secrets only from users that trust them.") \
+    F (STRING, name, _, .since = 7, .max = 63, .doc = "The name of the worker that joins with it; empty: any.")
 RECORD_DECLARE (join_token_request, JOIN_TOKEN_REQUEST)
 
 /*  ---- tokens for the API ------------------------------------------------------- */

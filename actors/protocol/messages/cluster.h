@@ -80,6 +80,7 @@ RECORD_ENUM (sandbox_kind, SANDBOX_KINDS)
     F (BOOL, paused, _, .since = 3, .doc = "Its owner has paused it.")
 RECORD_DECLARE (protection, PROTECTION)
 
+enum { TRUSTING_USERS_MAX = 256 };
 #define WORKER(F) \
     F (KEY, key, _, .doc = "Its identity: its first CURVE public key.") \
     F (STRING, name, _, .flags = RECORD_COLUMN, .min = 1, .max = 63, .doc = "Unique in the cluster.") \
@@ -111,8 +112,12 @@ RECORD_DECLARE (protection, PROTECTION)
     F (RECORD, protection, protection, .since = 3, .doc = "How it protects jobs and its machine, and whose jobs it accepts.") \
     F (UINT, first_job, _, .since = 3, .doc = "Number of the first job that was submitted after it joined. Earlier jobs do not trust it by its name.") \
     F (BOOL, took_name, _, .since = 3, .doc = "It has the name of a worker that no operator has removed. No job trusts it by that name.") \
-    F (UINT, release, _, .since = 5, .def = "4", .doc = "Its release: 5 for 0.5.0. 4 also stands for earlier ones.")
+    F (UINT, release, _, .since = 5, .def = "4", .doc = "Its release: 5 for 0.5.0. 4 also stands for earlier ones.") \
+    F (BOOL, guest, _, .since = 7, .doc = "It has joined by an invitation. It gets a job with secrets only if the job names it, or its owner is in trusted_by.") \
+    F (STRINGS, trusted_by, _, .since = 7, .max = TRUSTING_USERS_MAX, .doc = "With guest: the users that trust it with their secrets.")
 RECORD_DECLARE (worker, WORKER)
+/*  The reason of a lost worker that has ended in order. */
+#define STOPPED_REASON "it was stopped on its machine"
 /*  Returns true if the worker sends no heartbeats: it is lost or unreachable. */
 bool worker_is_silent (const worker_t *worker);
 /*  Returns true if the worker is drained or paused, and its work must leave it now. */
@@ -172,7 +177,9 @@ RECORD_DECLARE (master_problem, MASTER_PROBLEM)
     F (UINT, uses, _, .doc = "Nodes that may still join with it.") \
     F (INT, not_after_ms, _, .unit = "ms since 1970", .doc = "When it expires, as time of day for users.") \
     F (INT, not_after_clock_ms, _, .unit = "ms of the cluster clock", .doc = "When it expires; 0: never.") \
-    F (KEY, root, _, .since = 2, .doc = "Public key of the root that the token's text must have; zero: the cluster's first one.")
+    F (KEY, root, _, .since = 2, .doc = "Public key of the root that the token's text must have; zero: the cluster's first one.") \
+    F (BOOL, guest, _, .since = 7, .doc = "Its bearers join as guests.") \
+    F (STRING, name, _, .since = 7, .max = 63, .doc = "The name that its bearer must have; empty: any.")
 RECORD_DECLARE (join_token_entry, JOIN_TOKEN_ENTRY)
 
 /*  The keys of removed workers. If such a worker connects again, the masters tell it that it was
@@ -410,7 +417,8 @@ RECORD_ENUM (leaving, LEAVINGS)
     F (UINT, unsent_logs, _, .since = 3, .doc = "Logs whose end the masters do not have yet, those of running ranks included.") \
     F (ENUM, leaving, leaving, .since = 3, .doc = "How far an ephemeral worker is on its way out.") \
     F (RECORD, protection, protection, .since = 3, .doc = "As of a worker.") \
-    F (UINT, release, _, .since = 5, .def = "4", .doc = "As of a worker.")
+    F (UINT, release, _, .since = 5, .def = "4", .doc = "As of a worker.") \
+    F (BOOL, stops, _, .since = 7, .doc = "It has got a signal, and ends.")
 RECORD_DECLARE (worker_report, WORKER_REPORT)
 /*  Acknowledges a worker_report. */
 #define REPORT_ACK(F) \

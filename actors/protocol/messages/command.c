@@ -32,6 +32,9 @@ RECORD_DEFINE (set_worker, 207, 0, "Change a worker.", SET_WORKER)
 #define RECORD_SELF remove_worker_t
 RECORD_DEFINE (remove_worker, 208, 0, "Revoke a worker.", REMOVE_WORKER)
 #undef RECORD_SELF
+#define RECORD_SELF trust_worker_t
+RECORD_DEFINE (trust_worker, 1140, 0, "Let a guest get the secrets of a user.", TRUST_WORKER)
+#undef RECORD_SELF
 #define RECORD_SELF set_master_t
 RECORD_DEFINE (set_master, 209, 0, "Record a master.", SET_MASTER)
 #undef RECORD_SELF

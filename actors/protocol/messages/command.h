@@ -122,6 +122,10 @@ RECORD_DECLARE (set_worker, SET_WORKER)
     F (BOOL, force, _, .doc = "Remove it even if a training is lost.") \
     F (STRING, name, _, .max = 63, .doc = "Its name, for messages.")
 RECORD_DECLARE (remove_worker, REMOVE_WORKER)
+#define TRUST_WORKER(F) \
+    F (KEY, worker, _, .since = 7, .doc = "A guest. Any other worker stays as it is.") \
+    F (STRING, user, _, .since = 7, .max = 63, .doc = "The user whose secrets it may get.")
+RECORD_DECLARE (trust_worker, TRUST_WORKER)
 
 /*  Stores a master's own addresses and the incarnation of its Raft log. The master must be a
     member. Its name, its role and a known incarnation do not change. */

@@ -23,7 +23,11 @@ consent_t consent_find (const worker_t *worker, const job_t *job)
         return CONSENT_TOOK_NAME;
     if (trusted->count && job->number < worker->first_job)
         return CONSENT_JOINED_LATER;
-    return consent_accepts_user (worker, job->owner) ? CONSENT_GIVEN : CONSENT_NOT_A_USER;
+    if (!consent_accepts_user (worker, job->owner))
+        return CONSENT_NOT_A_USER;
+    const bool is_named =
+        trusted->count || record_strings_has (&worker->trusted_by, user_name (job->owner));
+    return worker->guest && job->spec.secrets.count && !is_named ? CONSENT_GUEST : CONSENT_GIVEN;
 }
 
 const char *consent_explain (const worker_t *worker, const job_t *job, arena_t *arena)
@@ -43,5 +47,10 @@ const char *consent_explain (const worker_t *worker, const job_t *job, arena_t *
         return arena_printf (arena,
                              "worker %s accepts no jobs of user %s: ask its owner (tasks.users)",
                              worker->name, user_name (job->owner));
+    if (consent == CONSENT_GUEST)
+        return arena_printf (arena,
+                             "worker %s is a guest, and gets no job with secrets until you run: "
+                             "nexus worker trust %s",
+                             worker->name, worker->name);
     return NULL;
 }

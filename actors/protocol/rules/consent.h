@@ -4,6 +4,8 @@
 
     A join token proves nothing about a machine, and its bearer chooses the name. So a name in
     constraints.workers means only the worker that had it at the submission.
+
+    Whoever has the line of an invitation can join. Such a guest gets secrets only from a user that has named it.
 */
 #pragma once
 
@@ -18,7 +20,8 @@ typedef enum {
     CONSENT_NOT_NAMED, /* in constraints.workers */
     CONSENT_TOOK_NAME,
     CONSENT_JOINED_LATER,
-    CONSENT_NOT_A_USER /* in protection.users */
+    CONSENT_NOT_A_USER, /* in protection.users */
+    CONSENT_GUEST       /* the job has secrets */
 } consent_t;
 
 consent_t consent_find (const worker_t *worker, const job_t *job);

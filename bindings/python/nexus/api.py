@@ -685,7 +685,8 @@ class JobSpec(Record):
     Viewers do not see it, because it is enough to read the files."""
     outputs: list[str] = field(default_factory=list)
     """Files, folders or shell patterns, relative to the working directory. They are stored on
-    the masters when a rank ends. Not with workdir."""
+    the masters when a rank ends. Empty: what rank 0 has written, at the end of the job. Not with
+    workdir."""
     launch: JobSpecLaunch = "plain"
     """torchrun: the ranks get the variables of PyTorch's torchrun, and restart together. They
     run at one site, unless the label backend is nexus."""
@@ -1401,7 +1402,7 @@ class ModelList(Record):
     models: list[SavedModel] = field(default_factory=list)
     """The models that the masters have, the newest last."""
     dropped: list[SavedModel] = field(default_factory=list)
-    """The last ones that were dropped to make room, or after files.keep."""
+    """The last ones that were dropped to make room."""
     why_dropped: str = ""
     """When and why that last happened; empty: never."""
     note: str = ""
@@ -2127,6 +2128,11 @@ class Worker(Record):
     """It has the name of a worker that no operator has removed. No job trusts it by that name."""
     release: int = 0
     """Its release: 5 for 0.5.0. 4 also stands for earlier ones."""
+    guest: bool = False
+    """It has joined by an invitation. It gets a job with secrets only if the job names it, or
+    its owner is in trusted_by."""
+    trusted_by: list[str] = field(default_factory=list)
+    """With guest: the users that trust it with their secrets."""
 
     _converters = dict(resources=Resources.from_json, certificate=b64decode, gpus=Gpu.from_json,
                        drain_wait=DrainWait.from_json, mark=WorkerMark.from_json,
@@ -2836,6 +2842,10 @@ class JoinTokenRequest(Record):
     """Nodes that may join with it."""
     valid: int = 0
     """How long it holds. (ms)"""
+    guest: bool = False
+    """Its bearers join as guests, which get secrets only from users that trust them."""
+    name: str = ""
+    """The name of the worker that joins with it; empty: any."""
 
 
 @dataclass
@@ -2854,6 +2864,10 @@ class JoinTokenEntry(Record):
     """When it expires; 0: never. (ms of the cluster clock)"""
     root: str = ""
     """Public key of the root that the token's text must have; zero: the cluster's first one."""
+    guest: bool = False
+    """Its bearers join as guests."""
+    name: str = ""
+    """The name that its bearer must have; empty: any."""
 
 
 @dataclass

@@ -197,7 +197,8 @@ class Operations:
         bundle: The name of the stored files. `nexus job submit` sets it after it has sent the
             files. Viewers do not see it, because it is enough to read the files.
         outputs: Files, folders or shell patterns, relative to the working directory. They are
-            stored on the masters when a rank ends. Not with workdir.
+            stored on the masters when a rank ends. Empty: what rank 0 has written, at the end of
+            the job. Not with workdir.
         launch: torchrun: the ranks get the variables of PyTorch's torchrun, and restart together.
             They run at one site, unless the label backend is nexus.
         requirements: A requirements.txt or pyproject.toml among the files. Each worker builds a
@@ -323,7 +324,8 @@ class Operations:
         bundle: The name of the stored files. `nexus job submit` sets it after it has sent the
             files. Viewers do not see it, because it is enough to read the files.
         outputs: Files, folders or shell patterns, relative to the working directory. They are
-            stored on the masters when a rank ends. Not with workdir.
+            stored on the masters when a rank ends. Empty: what rank 0 has written, at the end of
+            the job. Not with workdir.
         launch: torchrun: the ranks get the variables of PyTorch's torchrun, and restart together.
             They run at one site, unless the label backend is nexus.
         requirements: A requirements.txt or pyproject.toml among the files. Each worker builds a
@@ -692,6 +694,10 @@ class Operations:
         """Return a worker to service."""
         return self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/undrain")
 
+    def trust_worker(self, worker_id: str) -> Worker:
+        """Let a guest get your jobs with secrets."""
+        return self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/trust")
+
     def restart_worker(self, worker_id: str) -> RestartResult:
         """Restart a worker with the program that is installed now, and keep its ranks; answers
         when it is back."""
@@ -860,16 +866,19 @@ class Operations:
         return self._call(TransferResult.read, "POST", "/api/v1/masters/transfer", to=to)
 
     def create_join_token(self, *, key: str, site: str | None = None, uses: int | None = None,
-                          valid: int | str | None = None) -> JoinTokenEntry:
+                          valid: int | str | None = None, guest: bool | None = None,
+                          name: str | None = None) -> JoinTokenEntry:
         """Add a join token; with a client certificate for one worker, at most an hour.
 
         key: Public key of the token.
         site: Site that its bearers join; empty: any.
         uses: Nodes that may join with it.
         valid: How long it holds. (ms)
+        guest: Its bearers join as guests, which get secrets only from users that trust them.
+        name: The name of the worker that joins with it; empty: any.
         """
         return self._call(JoinTokenEntry.read, "POST", "/api/v1/workers/tokens", key=key, site=site,
-                          uses=uses, valid=valid)
+                          uses=uses, valid=valid, guest=guest, name=name)
 
     def enrol_worker(self, *, key: str, nonce: str, name: str | None = None) -> Enrolment:
         """Return the masters and the cluster's root to the bearer of a join token, signed by the
@@ -1293,7 +1302,8 @@ class AsyncOperations:
         bundle: The name of the stored files. `nexus job submit` sets it after it has sent the
             files. Viewers do not see it, because it is enough to read the files.
         outputs: Files, folders or shell patterns, relative to the working directory. They are
-            stored on the masters when a rank ends. Not with workdir.
+            stored on the masters when a rank ends. Empty: what rank 0 has written, at the end of
+            the job. Not with workdir.
         launch: torchrun: the ranks get the variables of PyTorch's torchrun, and restart together.
             They run at one site, unless the label backend is nexus.
         requirements: A requirements.txt or pyproject.toml among the files. Each worker builds a
@@ -1423,7 +1433,8 @@ class AsyncOperations:
         bundle: The name of the stored files. `nexus job submit` sets it after it has sent the
             files. Viewers do not see it, because it is enough to read the files.
         outputs: Files, folders or shell patterns, relative to the working directory. They are
-            stored on the masters when a rank ends. Not with workdir.
+            stored on the masters when a rank ends. Empty: what rank 0 has written, at the end of
+            the job. Not with workdir.
         launch: torchrun: the ranks get the variables of PyTorch's torchrun, and restart together.
             They run at one site, unless the label backend is nexus.
         requirements: A requirements.txt or pyproject.toml among the files. Each worker builds a
@@ -1809,6 +1820,10 @@ class AsyncOperations:
         """Return a worker to service."""
         return await self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/undrain")
 
+    async def trust_worker(self, worker_id: str) -> Worker:
+        """Let a guest get your jobs with secrets."""
+        return await self._call(Worker.read, "POST", f"/api/v1/workers/{quote(worker_id)}/trust")
+
     async def restart_worker(self, worker_id: str) -> RestartResult:
         """Restart a worker with the program that is installed now, and keep its ranks; answers
         when it is back."""
@@ -1980,16 +1995,19 @@ class AsyncOperations:
         return await self._call(TransferResult.read, "POST", "/api/v1/masters/transfer", to=to)
 
     async def create_join_token(self, *, key: str, site: str | None = None, uses: int | None = None,
-                                valid: int | str | None = None) -> JoinTokenEntry:
+                                valid: int | str | None = None, guest: bool | None = None,
+                                name: str | None = None) -> JoinTokenEntry:
         """Add a join token; with a client certificate for one worker, at most an hour.
 
         key: Public key of the token.
         site: Site that its bearers join; empty: any.
         uses: Nodes that may join with it.
         valid: How long it holds. (ms)
+        guest: Its bearers join as guests, which get secrets only from users that trust them.
+        name: The name of the worker that joins with it; empty: any.
         """
         return await self._call(JoinTokenEntry.read, "POST", "/api/v1/workers/tokens", key=key,
-                                site=site, uses=uses, valid=valid)
+                                site=site, uses=uses, valid=valid, guest=guest, name=name)
 
     async def enrol_worker(self, *, key: str, nonce: str, name: str | None = None) -> Enrolment:
         """Return the masters and the cluster's root to the bearer of a join token, signed by the
