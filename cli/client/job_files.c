@@ -1,10 +1,10 @@
 /*  job_files - finds and reads the files that travel with a job */
 #include "cli/client/job_files.h"
 
-#include "cli/client/credentials.h"
 #include "cli/client/hash_cache.h"
 #include "cli/client/ignore.h"
 #include "runtime/record/units.h"
+#include "storage/credentials.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -304,7 +304,8 @@ static bool leave_out (search_t *self, const FTSENT *entry, const folder_t *fold
         why = "fetched outputs";
     else if (folder->git && ignore_matches (folder->git, find_real_path (self, entry), is_folder))
         why = GIT_IGNORE_FILE;
-    if (!why && entry->fts_info != FTS_NS && credentials_are_in (entry->fts_path, entry->fts_statp))
+    if (!why && entry->fts_info != FTS_NS &&
+        credentials_are_in (AT_FDCWD, entry->fts_path, entry->fts_statp))
         why = "credentials";
     if (!why)
         return false;

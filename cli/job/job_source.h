@@ -47,7 +47,7 @@
     {"setup-timeout", 0, "TIME", .max = 31536000, .is_time = true, .doc = "Let the job fail if its requirements and its setup command take longer on a worker; 0: never. Default: 24h, if it is also silent for an hour."}, \
     {"hang-timeout", 0, "TIME", .max = 31536000, .is_time = true, .doc = "Restart a rank that does nothing for so long while the others wait for it; 0: never. Default: 5m."}, \
     {"secret", 0, "NAME", .doc = "Give the ranks this secret of yours as an environment variable; nexus secret set stores it. Repeat the option for several."}, \
-    {"outputs", 'o', "PATTERN", .doc = "Keep these files when a rank ends; nexus job fetch gets them. Repeat the option for several."}, \
+    {"outputs", 'o', "PATTERN", .doc = "Keep these files when a rank ends; nexus job fetch gets them. Repeat the option for several. Default: what rank 0 has written."}, \
     {"checkpoints", 0, "PATTERN", .doc = "Copy the newest of these files to the masters while a rank runs. It finds them again if it restarts on another worker. Repeat the option for several. Default: checkpoints/"}
 /* clang-format on */
 

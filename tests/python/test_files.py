@@ -362,7 +362,7 @@ def test_an_output_that_no_rank_has_written_is_named_with_the_place_of_the_files
 
 def test_without_outputs_what_rank_0_has_written_comes_back(cluster, project):
     script = """
-        mkdir -p runs/a checkpoints __pycache__ env; touch env/pyvenv.cfg __pycache__/x
+        mkdir -p runs/a checkpoints __pycache__ env; touch env/pyvenv.cfg __pycache__/x .netrc runs/kaggle.json
         echo $NEXUS_RANK | tee runs/a/model.pt checkpoints/step-1 >>changed; ln -s /etc/passwd link"""
     create(project, {"train.sh": script, "data": "1", "changed": ""})
     for name in ("train.sh", "data", "changed"):

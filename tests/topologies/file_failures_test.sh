@@ -8,8 +8,8 @@ cd "$work/home"
 head -c 40000000 /dev/urandom >data
 sum=$(sha256sum <data)
 cat >check.sh <<'SH'
-[ -e changed ] && echo "again, with my changes"
-touch changed
+[ -e .changed ] && echo "again, with my changes"
+touch .changed # a hidden file is no output
 sha256sum <data
 [ -z "$WAIT" ] || sleep "$WAIT"
 SH

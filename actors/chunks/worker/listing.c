@@ -2,6 +2,7 @@
 #include "actors/chunks/worker/listing.h"
 
 #include "storage/beneath.h"
+#include "storage/credentials.h"
 #include "storage/tree.h"
 
 #include <errno.h>
@@ -25,7 +26,7 @@ typedef struct {
     bundle_entries_t *entries;
     size_t bytes; /* of the list */
     nexus_error_t *error;
-    const char *own;  /* the pattern of what Nexus writes into the directory */
+    const char *own;  /* the pattern of the files of Nexus, and of the settings of programs */
     int64_t since_ms; /* older files were not written by the program */
 } search_t;
 
@@ -176,7 +177,7 @@ static int visit_written (void *context, const tree_entry_t *entry)
     bool chosen = read_mtime_ms (entry->status) >= self->since_ms;
     for (size_t i = 0; !chosen && i < self->patterns->count; i++)
         chosen = listing_match (self->patterns->items[i], entry->path) > 0;
-    if (!chosen && !S_ISDIR (mode))
+    if ((!chosen && !S_ISDIR (mode)) || credentials_are_in (entry->dir, entry->name, entry->status))
         return TREE_SKIP;
     const bundle_file_t file = describe (self, entry);
     if (file.kind == BUNDLE_FOLDER)
@@ -213,7 +214,7 @@ int listing_read_written (const char *dir, const record_strings_t *patterns, con
                        .error = error,
                        .since_ms = since_ms,
                        .own = arena_printf (arena,
-                                            "@(.nexus*|task.[0-9]*.????????????????.yaml*|@(state|"
+                                            "@(.*|task.[0-9]*.????????????????.yaml*|@(state|"
                                             "history|trained|disagreement|ended-at-*|spike of *)-%s*)",
                                             job_id)};
     char path[PATH_MAX];

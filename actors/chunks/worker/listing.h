@@ -24,7 +24,7 @@ int listing_read (const char *dir, const record_strings_t *patterns, bool *match
                   bundle_entries_t *entries, nexus_error_t *error);
 
 /*  Does the same for the files and links that a program has written since a time, and those that the patterns
-    mean. It leaves out caches, and the files of Nexus. */
+    mean. It leaves out caches, credentials, hidden names at the top, and the files of Nexus. */
 int listing_read_written (const char *dir, const record_strings_t *patterns, const char *job_id,
                           int64_t since_ms, arena_t *arena, bundle_entries_t *entries,
                           nexus_error_t *error);

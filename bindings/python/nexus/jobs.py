@@ -122,7 +122,7 @@ class Job:
     files: Files and folders of this machine that travel with the job. Each rank finds them in its
         working directory.
     outputs: Files, folders or patterns that the masters keep when a rank ends;
-        :meth:`SubmittedJob.fetch` gets them.
+        :meth:`SubmittedJob.fetch` gets them. By default, they keep what rank 0 has written.
     ranks: How many processes run it, together. ``(2, 16)`` or ``"2:16"`` makes the job elastic: it starts with
         at least 2, and grows and shrinks while it runs.
     cpu, memory, gpus: What each rank needs: cores (or ``"500m"``), bytes (or ``"4GiB"``), devices. With

@@ -1,4 +1,4 @@
-"""Recognizes the files with passwords and keys. cli/client/credentials.c has the same rules."""
+"""Recognizes the files with passwords and keys. storage/credentials.c has the same rules."""
 
 from __future__ import annotations
 

@@ -56,7 +56,7 @@ def find_global() -> Path:
     """Returns the file whose rules git applies in all repositories of this user. It may not exist."""
     with suppress(OSError, subprocess.CalledProcessError):
         command = ["git", "config", "--global", "--includes", "--path", "core.excludesFile"]
-        printed = subprocess.run(command, capture_output=True, check=True).stdout  # noqa: S603 (a constant)
+        printed = subprocess.run(command, capture_output=True, check=True).stdout
         return Path(os.fsdecode(printed.removesuffix(b"\n"))).absolute()
     return Path(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"), "git/ignore")
 

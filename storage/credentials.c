@@ -1,5 +1,5 @@
 /*  credentials - recognizes the files with passwords and keys. nexus/_client/credentials.py has the same rules. */
-#include "cli/client/credentials.h"
+#include "storage/credentials.h"
 
 #include <fcntl.h>
 #include <fnmatch.h>
@@ -21,11 +21,11 @@ static bool matches (const char *pattern, const char *text)
     return fnmatch (pattern, text, FNM_EXTMATCH) == 0;
 }
 
-static bool has_private_key (const char *path)
+static bool has_private_key (int dir, const char *path)
 {
     static const char mark[] = " PRIVATE KEY"; /* RFC 7468, OpenSSH and OpenPGP */
     char text[KEY_BYTES_MAX + 1];
-    const int fd = open (path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+    const int fd = openat (dir, path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0)
         return false;
     const ssize_t size = read (fd, text, KEY_BYTES_MAX);
@@ -34,7 +34,7 @@ static bool has_private_key (const char *path)
     return strstr (text, "-----BEGIN") && strstr (text, mark);
 }
 
-bool credentials_are_in (const char *path, const struct stat *status)
+bool credentials_are_in (int dir, const char *path, const struct stat *status)
 {
     const char *slash = strrchr (path, '/');
     const char *name = slash ? slash + 1 : path;
@@ -45,5 +45,5 @@ bool credentials_are_in (const char *path, const struct stat *status)
     if (matches ("*[/.]huggingface/token", path))
         return true;
     return S_ISREG (status->st_mode) && status->st_size <= KEY_BYTES_MAX &&
-           matches (may_be_keys, name) && has_private_key (path);
+           matches (may_be_keys, name) && has_private_key (dir, path);
 }
