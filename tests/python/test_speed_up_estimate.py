@@ -37,7 +37,8 @@ def measure_homes(ratio, is_elastic=True, total=300):
 def test_the_estimate_agrees_with_the_published_rows(row):
     speed_up, share = float(row["speed_up"]), 0 if row["fast_worker"] == "yes" else 1 / 4
     homes = measure_homes(int(row["ratio"]), row["job"] == "elastic")
-    assert advice.estimate_speed_up(Overrides(), homes, share) == pytest.approx(speed_up, abs=0.3)
+    # The estimate lacks the start of a job, and the time in which the four homes wait for two cores.
+    assert speed_up - 0.1 < advice.estimate_speed_up(Overrides(), homes, share) < speed_up + 0.35
     for error in (0.8, 1, 1.25):  # of the measured rate
         warning = advice.explain_slow_link(Overrides(), replace(homes, link_rate=error * homes.link_rate), share)
         assert (warning is not None) == (speed_up < 1)

@@ -20,7 +20,8 @@ USES = {
     "legacy/": "core",
     "elastic/": "core",
     "explicit.py": "core fixed.driver fixed.loop elastic.driver elastic.loop elastic.epochs",
-    "auto/": "core explicit trainers fixed.driver elastic.clocked elastic.driver elastic.epoch_record elastic.epochs",
+    "auto/": "core explicit trainers fixed.driver elastic.backlog elastic.clocked elastic.driver elastic.epoch_record "
+    "elastic.epochs",
     "trainers/": "explicit",
     "ddp/module.py": "core ddp auto",
     "ddp/": "core",

@@ -167,7 +167,8 @@ class ReplayGuard:
 
     def sample_copies(self) -> dict[str, int]:
         """Returns a checksum of each variable that holds a copy of the model."""
-        return {key: _checksum(state) for key, state in self.variables.describe().modules.items()}
+        modules = self.variables.describe(objects=SavedObjects()).modules
+        return {key: _checksum(state) for key, state in modules.items()}
 
     def warn_of_averages(self, before: dict[str, int], after: dict[str, int], steps: int) -> None:
         """Tells of the copies that a late script has changed in the steps that it has skipped to reach the group."""

@@ -95,7 +95,7 @@ class ElasticLearner:
         self._counter = owner.counter
         self._stop_signal = owner.stop_signal
         self._stage = _Stage.TRAINING
-        self.claims: Claims | None = None
+        self._claims: Claims | None = None
         overrides = options.make_overrides(group)
 
         # Other ranks may join at any time, so even a single rank treats its tensors as one of several.
@@ -120,6 +120,9 @@ class ElasticLearner:
             group.rank, connection, self.model, self._proposer, self._counter, owner.on_timeline_entered
         )
         self._rounds = Rounds(group.rank, connection, self.participant, self._proposer)
+
+    def watch_claims(self, claims: Claims) -> None:
+        self._claims = claims
 
     def _update_joined(self) -> None:
         """Tells the tensors of this process which frozen parameters the merger in process 0 exchanges."""
@@ -327,8 +330,8 @@ class ElasticLearner:
         """Stops the rank in order: sends all it has learned, checkpoints if it leads, and exits after SIGTERM."""
         if self._stage is _Stage.TRAINING:
             self._stage = _Stage.DRAINED
-            if self.claims:
-                self.claims.give_back()
+            if self._claims:
+                self._claims.give_back()
         if self.model.has_work_to_send:
             self.merge_all()
             log.info("rank %d stops, and has sent all that it has learned", self._group.rank)
@@ -401,7 +404,7 @@ class ElasticLearner:
             self._group.rank,
             self._counter.scale.to_units(self.model.trained_batches),
             status.repeated,
-            status.dropped + (self.claims.count_dropped() if self.claims else 0),
+            status.dropped + (self._claims.count_dropped() if self._claims else 0),
         )
         self._stage = _Stage.FINISHED
         if self._must_exit:

@@ -87,7 +87,7 @@ class SharedEpochs(_Unleased):
         self._merged_place = 0, 0  # the epoch and the position
         self._next_description_time = 0.0
         self._claims = StreamClaims(member, 0, self._write_record)
-        self._learner.claims = self
+        self._learner.watch_claims(self)
 
     @property
     def is_over(self) -> bool:

@@ -28,7 +28,7 @@ class Rota(Record):
         next_own: The first position of this rank that it has not computed.
         counted: The batches since ``origin`` that its learner has counted. All learners count those of turn 0.
         merged_at: The position of the last merge.
-        step: The batches of the last step.
+        step_length: The batches of the last step.
         equal_steps: How many steps in a row have had that length.
         is_irregular: The lengths may depend on the data, so other ranks may see other ones.
     """
@@ -40,7 +40,7 @@ class Rota(Record):
     next_own: int = 0
     counted: int = 0
     merged_at: int = 0
-    step: int = 0
+    step_length: int = 0
     equal_steps: int = 0
     is_irregular: bool = False
 
@@ -106,13 +106,13 @@ class Rota(Record):
 
     @property
     def _has_longer_steps(self) -> bool:
-        return not self.is_irregular and 0 < self.block < self.step
+        return not self.is_irregular and 0 < self.block < self.step_length
 
     def note_step(self, length: int) -> bool:
         """Counts a step within an epoch. Returns whether the turns must get its length."""
-        if length != self.step:
-            self.is_irregular |= length < self.step or self.equal_steps == 1
-            self.step, self.equal_steps = length, 0
+        if length != self.step_length:
+            self.is_irregular |= length < self.step_length or self.equal_steps == 1
+            self.step_length, self.equal_steps = length, 0
         self.equal_steps += 1
         return self._has_longer_steps and self.equal_steps >= _STEADY_ROUNDS * self.turns
 
