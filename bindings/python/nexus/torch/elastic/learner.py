@@ -274,14 +274,15 @@ class ElasticLearner:
         if self.model.has_loaded_weights and self.model.unmerged_batches:
             self._refuse_changed_weights()
         self.model.end_lag()
-        if self.model.tensors.frozen:
-            participant.call_or_switch_timeline(self.connection.merger.refresh_late_parameters)
+        self._refresh_unfrozen()
         if cycle is not Cycle.AWAIT or not participant.is_in_rounds:
             participant.join_rounds()
             if cycle is Cycle.CLOSE and not replica.has_to_stop():  # a rank that stops does not end the training
                 participant.close_pass()
             self.coordinator.request_cycle()
         self._rounds.serve_until_merged(timeline)
+        self._rounds.wait_for_merges()
+        self._refresh_unfrozen()  # Another rank may have unfrozen parameters during this wait.
         self.reset_model_to_base()
         self.require_timeline(timeline)
         self.model.clear_unmerged()
@@ -293,6 +294,10 @@ class ElasticLearner:
             self.connection.checkpoints.save(participant.status, is_last=is_stopping)
         if self._stage is not _Stage.DRAINED and self._must_exit:
             exit_by_stop_signal()
+
+    def _refresh_unfrozen(self) -> None:
+        if self.model.tensors.frozen:
+            self.participant.call_or_switch_timeline(self.connection.merger.refresh_late_parameters)
 
     @activity.exchanging
     def reset_model_to_base(self) -> None:
