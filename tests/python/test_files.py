@@ -360,6 +360,17 @@ def test_an_output_that_no_rank_has_written_is_named_with_the_place_of_the_files
         assert (Path(cluster) / worker / folder / "out/m.pt").exists()
 
 
+def test_the_global_rules_of_git_hold(cluster, project, monkeypatch):
+    create(project, {".git/HEAD": "", "../config/git/ignore": "*.key", "a.key": "", "b": ""})
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(project.parent / "config"))
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
+    done = submit(cluster, ["."])
+    assert "not sent: a.key (.gitignore)" in done.stderr
+    with Client(dir=cluster) as client:
+        other = client.submit(Job("list", ["true"], files=["."], cpu=0.1))
+    assert bundle_of(cluster, other.id) == bundle_of(cluster, done.stdout.strip())
+
+
 def test_without_outputs_what_rank_0_has_written_comes_back(cluster, project):
     script = """
         mkdir -p runs/a checkpoints __pycache__ env; touch env/pyvenv.cfg __pycache__/x .netrc runs/kaggle.json

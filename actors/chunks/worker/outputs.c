@@ -15,7 +15,7 @@ enum {
     FLUSH_MS = 60000, /* the kernel has written the files by then, so a flush is quick */
     /*  Ten minutes of failures that may pass. */
     REFUSALS_MAX = 24,
-    /*  Files that nobody has named may take the uplink so long, or this part of the time of their run. */
+    /*  Default outputs may use the uplink for this time, or for this part of their run's time. */
     WRITTEN_S = 1800,
     WRITTEN_PART = 10
 };

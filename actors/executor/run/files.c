@@ -173,7 +173,7 @@ void run_store_outputs (run_t *self)
     const bool is_cut_short =
         self->facts.ending == WORKER_ENDS_NOW &&
         (self->outcome != TASK_SUCCEEDED || PLANTED (SUCCESS_WITHOUT_OUTPUTS));
-    /*  Files that nobody has named must not delay a restart or a move. */
+    /*  Default outputs must not delay a restart or a move. */
     const bool is_due = self->outputs.written ? self->outcome == TASK_SUCCEEDED || is_final (self)
                                               : self->outputs.paths.count > 0;
     if (!is_due || is_cut_short) {

@@ -418,7 +418,7 @@ RECORD_ENUM (leaving, LEAVINGS)
     F (ENUM, leaving, leaving, .since = 3, .doc = "How far an ephemeral worker is on its way out.") \
     F (RECORD, protection, protection, .since = 3, .doc = "As of a worker.") \
     F (UINT, release, _, .since = 5, .def = "4", .doc = "As of a worker.") \
-    F (BOOL, stops, _, .since = 7, .doc = "It has got a signal, and ends.")
+    F (BOOL, stops, _, .since = 7, .doc = "It has received a signal, and is stopping.")
 RECORD_DECLARE (worker_report, WORKER_REPORT)
 /*  Acknowledges a worker_report. */
 #define REPORT_ACK(F) \

@@ -5,7 +5,7 @@
     A join token proves nothing about a machine, and its bearer chooses the name. So a name in
     constraints.workers means only the worker that had it at the submission.
 
-    Whoever has the line of an invitation can join. Such a guest gets secrets only from a user that has named it.
+    Any machine can join with an invitation. It is a guest, and gets secrets only from users that have named it.
 */
 #pragma once
 
